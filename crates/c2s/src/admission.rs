@@ -194,13 +194,13 @@ mod tests {
         Admission::new(Settings::new(limits))
     }
 
-    fn turn() -> LoginPermit {
+    fn login_permit() -> LoginPermit {
         let login_limit = LoginLimit::new(1, &Registry::new());
         login_limit.enter().now_or_never().unwrap()
     }
 
     fn admit(admission: &Admission, address: &str) -> Result<ConnectionPermit, Rejection> {
-        admission.admit(address.parse().unwrap(), turn(), Instant::now())
+        admission.admit(address.parse().unwrap(), login_permit(), Instant::now())
     }
 
     #[test]
@@ -217,12 +217,12 @@ mod tests {
     #[test]
     fn a_network_has_a_bound_by_rfc6120_s13_12() {
         let admission = admission(|limits| limits.connections_per_address = 2);
-        let mut places = [(); 2].map(|()| admit(&admission, "192.0.2.1").unwrap());
-        places.iter_mut().for_each(ConnectionPermit::authenticated);
+        let mut permits = [(); 2].map(|()| admit(&admission, "192.0.2.1").unwrap());
+        permits.iter_mut().for_each(ConnectionPermit::authenticated);
         let third = admit(&admission, "192.0.2.1");
         assert_eq!(third.unwrap_err(), Rejection::AddressConnections);
         admit(&admission, "192.0.2.2").unwrap();
-        drop(places);
+        drop(permits);
         admit(&admission, "192.0.2.1").unwrap();
     }
 
@@ -236,7 +236,7 @@ mod tests {
         assert_eq!(fourth.unwrap_err(), Rejection::AddressRate);
         let later = Instant::now() + MINUTE;
         admission
-            .admit("192.0.2.1".parse().unwrap(), turn(), later)
+            .admit("192.0.2.1".parse().unwrap(), login_permit(), later)
             .unwrap();
     }
 

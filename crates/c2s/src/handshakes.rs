@@ -247,7 +247,7 @@ mod tests {
     async fn newcomers_have_their_turns_in_the_order_in_which_they_came() {
         let history = history(vec![vec![ReadCost::KeyExchange; 2]; 3]).await;
         let order = history.replace('.', "");
-        // The first one had its second turn before the others asked.
+        // The first connection ran its second step before the others were queued.
         assert_eq!(order, "aabcbc", "{history}");
     }
 

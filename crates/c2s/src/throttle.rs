@@ -115,7 +115,7 @@ mod tests {
         assert!(throttle.resume(now + Duration::from_secs(3)));
         assert!(
             !throttle.resume(now + Duration::from_secs(4)),
-            "it is over once"
+            "a pause ends only once"
         );
     }
 

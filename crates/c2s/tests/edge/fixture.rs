@@ -3,7 +3,7 @@
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::indexing_slicing,
-    reason = "a test that cannot go on fails"
+    reason = "a panic fails the test"
 )]
 
 use std::io::{Read, Write};
@@ -33,16 +33,16 @@ use tokio::sync::Semaphore;
 
 use crate::scram;
 
-/// Asks for a resource.
+/// A resource binding request.
 const BIND: &str = "<iq type='set' id='b'><bind xmlns='urn:ietf:params:xml:ns:xmpp-bind'>\
     <resource>r</resource></bind></iq>";
 
 /// How long a test waits for something that must happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Initial number of bind permits, until a test pauses binds.
-const BINDS: usize = 1_000;
+const BIND_PERMITS: usize = 1_000;
 
-/// An account of the server, and its password.
+/// The test account, whose password is `PASSWORD`.
 const JULIET: &str = "juliet";
 const PASSWORD: &str = "wherefore";
 
@@ -61,7 +61,7 @@ struct FakeHomes {
     hold: AtomicBool,
     held: Mutex<Vec<Permit>>,
     submitted: AtomicUsize,
-    // One for each bind that may be answered.
+    // One permit for each bind request that may be answered.
     binds: Arc<Semaphore>,
     /// The home's behaviour when a session is about to move.
     suspend: OnceLock<Suspend>,
@@ -74,7 +74,7 @@ pub(crate) struct Fixture {
     registry: Registry,
     events: Receiver<Event>,
     homes: Arc<FakeHomes>,
-    /// Where the sessions live.
+    /// The arbiter that runs the sessions.
     arbiter: ArbiterHandle,
     drain: Drain,
     _directory: tempfile::TempDir,
@@ -94,7 +94,7 @@ impl std::fmt::Debug for FakeHomes {
 }
 
 impl FakeHomes {
-    fn tell(&self, event: Event) {
+    fn record(&self, event: Event) {
         // The test may have finished already.
         drop(self.events.send(event));
     }
@@ -108,7 +108,7 @@ impl Homes for FakeHomes {
     fn bind(&self, request: BindRequest) -> BoxFuture<'static, Result<BoundResource, BindRefused>> {
         let resource = request.resource.as_deref().unwrap_or("server-made");
         let jid = request.account.to_jid().with_resource(resource).unwrap();
-        self.tell(Event::Bound(request.port));
+        self.record(Event::Bound(request.port));
         let binds = Arc::clone(&self.binds);
         async move {
             binds.acquire().await.unwrap().forget();
@@ -122,7 +122,7 @@ impl Homes for FakeHomes {
         _: &SessionKey,
         undelivered: Vec<Delivery>,
     ) -> Result<(), Overloaded<Vec<Delivery>>> {
-        self.tell(Event::Unbound(undelivered));
+        self.record(Event::Unbound(undelivered));
         Ok(())
     }
 
@@ -136,12 +136,12 @@ impl Homes for FakeHomes {
             self.held.lock().push(permit);
         }
         self.submitted.fetch_add(batch.len(), Ordering::SeqCst);
-        self.tell(Event::Submitted(batch));
+        self.record(Event::Submitted(batch));
         Ok(())
     }
 
     fn confirmed(&self, _: &SessionKey, rows: Vec<RowId>) -> Result<(), Overloaded<Vec<RowId>>> {
-        self.tell(Event::Confirmed(rows));
+        self.record(Event::Confirmed(rows));
         Ok(())
     }
 
@@ -150,7 +150,7 @@ impl Homes for FakeHomes {
         _: &SessionKey,
         waiting: Vec<Delivery>,
     ) -> Result<(), Overloaded<Vec<Delivery>>> {
-        self.tell(Event::Detached(waiting));
+        self.record(Event::Detached(waiting));
         Ok(())
     }
 
@@ -160,7 +160,7 @@ impl Homes for FakeHomes {
     }
 
     fn connected(&self, _: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>> {
-        self.tell(Event::Connected(state));
+        self.record(Event::Connected(state));
         Ok(())
     }
 }
@@ -169,11 +169,11 @@ impl Homes for FakeHomes {
 
 impl Fixture {
     pub(crate) fn start(change: impl FnOnce(&mut Config)) -> Self {
-        Self::start_among(None, change)
+        Self::start_in_cluster(None, change)
     }
 
     /// Starts a node that is part of a cluster.
-    pub(crate) fn start_among(
+    pub(crate) fn start_in_cluster(
         session_transfer: Option<Arc<dyn SessionTransfer>>,
         change: impl FnOnce(&mut Config),
     ) -> Self {
@@ -198,7 +198,7 @@ impl Fixture {
             hold: AtomicBool::new(false),
             held: Mutex::default(),
             submitted: AtomicUsize::new(0),
-            binds: Arc::new(Semaphore::new(BINDS)),
+            binds: Arc::new(Semaphore::new(BIND_PERMITS)),
             suspend: OnceLock::new(),
         });
         let directory = tempfile::tempdir().unwrap();
@@ -219,7 +219,7 @@ impl Fixture {
             });
             system.run().unwrap();
         });
-        let (listening, arbiter) = listening.recv_timeout(PATIENCE).unwrap();
+        let (listening, arbiter) = listening.recv_timeout(WAIT_TIMEOUT).unwrap();
         Self {
             listening,
             registry,
@@ -231,7 +231,7 @@ impl Fixture {
         }
     }
 
-    /// The sessions, as other nodes see them, and the arbiter where they live.
+    /// The sessions, as other nodes see them, and the arbiter that runs them.
     pub(crate) fn local_sessions(&self) -> (Arc<dyn LocalSessions>, ArbiterHandle) {
         (self.listening.local_sessions(), self.arbiter.clone())
     }
@@ -252,7 +252,7 @@ impl Fixture {
 
     fn connect(address: SocketAddr) -> Client {
         let socket = TcpStream::connect(address).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         Client {
             socket,
             seen: Vec::new(),
@@ -261,8 +261,8 @@ impl Fixture {
 
     pub(crate) fn event(&self) -> Event {
         self.events
-            .recv_timeout(PATIENCE)
-            .expect("an event of the homes")
+            .recv_timeout(WAIT_TIMEOUT)
+            .expect("an event from the fake homes")
     }
 
     pub(crate) fn wait_for<T>(&self, mut wanted: impl FnMut(Event) -> Option<T>) -> T {
@@ -315,28 +315,28 @@ impl Fixture {
         self.homes.held.lock().clear();
     }
 
-    /// Whether the node is short of memory, from now on.
+    /// Sets whether the node is short of memory.
     pub(crate) fn set_short_of_memory(&self, short: bool) {
         self.listening.set_short_of_memory(short);
     }
 
-    /// From now on, binds are not answered.
+    /// Stops answering bind requests until `release_binds` is called.
     pub(crate) fn hold_binds(&self) {
-        self.homes.binds.forget_permits(BINDS);
+        self.homes.binds.forget_permits(BIND_PERMITS);
     }
 
     pub(crate) fn release_binds(&self) {
-        self.homes.binds.add_permits(BINDS);
+        self.homes.binds.add_permits(BIND_PERMITS);
     }
 
     /// Waits until no connection is open.
-    pub(crate) fn wait_until_all_have_left(&self) {
+    pub(crate) fn wait_for_no_connections(&self) {
         while self.listening.connections() > 0 {
             std::thread::yield_now();
         }
     }
 
-    /// The value of a series of the metrics, such as `connections{listener="c2s"}`.
+    /// The value of a metric series, such as `connections{listener="c2s"}`.
     pub(crate) fn metric(&self, series: &str) -> u64 {
         let text = self.registry.render();
         let line = text
@@ -352,7 +352,7 @@ impl Fixture {
         }
     }
 
-    /// The node stops.
+    /// Starts draining the node.
     pub(crate) fn stop(&self) {
         self.drain.start();
     }
@@ -485,15 +485,15 @@ impl Client {
         self.open();
     }
 
-    /// Binds a resource, once it has authenticated.
+    /// Binds a resource. The client must be authenticated.
     pub(crate) fn bind(&mut self) {
         self.send(BIND);
         self.read_until("</iq>");
     }
 
-    /// Logs in anonymously and binds a resource; gives the full JID.
+    /// Logs in anonymously and binds a resource. Returns the full JID.
     pub(crate) fn log_in(&mut self) -> String {
-        self.ask_for_a_resource();
+        self.request_bind();
         let answer = self.read_until("</iq>");
         let jid = answer
             .split("<jid>")
@@ -505,8 +505,8 @@ impl Client {
         jid.to_owned()
     }
 
-    /// Logs in anonymously and does not wait for the resource.
-    pub(crate) fn ask_for_a_resource(&mut self) {
+    /// Logs in anonymously and sends a bind request without waiting for the reply.
+    pub(crate) fn request_bind(&mut self) {
         self.open();
         self.authenticate();
         self.open();

@@ -1,8 +1,8 @@
 //! Tests of connections and sessions over real sockets, with fake account homes.
 
 mod fixture;
-mod moving;
 mod scram;
+mod session_transfer;
 mod stream_management;
 
 use std::time::Duration;
@@ -49,7 +49,7 @@ fn what_a_dead_client_did_not_get_is_given_back_in_order() {
     let mut client = fixture.client();
     client.log_in();
     let port = fixture.port();
-    // More than the kernel's buffers on both sides take, in pieces that the budget allows.
+    // Send more than the kernel buffers of both sides hold, in stanzas that fit the session's budget.
     let sent =
         (0..30_u32).take_while(|id| port.deliver(vec![chat(&id.to_string(), 200_000)]).is_ok());
     let sent: Vec<_> = sent.collect();
@@ -76,7 +76,7 @@ fn a_client_that_does_not_read_is_told_and_costs_no_more_than_its_budget() {
     let mut taken = 0;
     while port.deliver(vec![chat("m", 100_000)]).is_ok() {
         taken += 1;
-        assert!(taken < 1_000, "the budget does not bound");
+        assert!(taken < 1_000, "the budget is not enforced");
     }
     let read = client
         .read_until("policy-violation")
@@ -155,18 +155,18 @@ fn what_a_client_says_while_it_has_much_to_read_is_heard_once_it_has_read() {
     client.log_in();
     let port = fixture.port();
     for round in 0..5_usize {
-        // Far more than a socket takes, and what is left for the last write differs each time.
+        // Send far more than the socket buffers hold. The size of the last write differs in each round.
         let much = (0..120)
             .map(|_| chat("much", 100_000 + round * 300))
             .chain([chat("end", 1)]);
         port.deliver(much.collect()).unwrap();
         client.send(&format!("<message id='{round}'><body>hi</body></message>"));
         client.read_until("id='end' type='chat'><body>x</body></message>");
-        let heard = fixture.wait_for(|event| match event {
+        let received = fixture.wait_for(|event| match event {
             Event::Submitted(stanzas) => stanzas.first().and_then(|stanza| stanza.id.clone()),
             _ => None,
         });
-        assert_eq!(*heard, *round.to_string());
+        assert_eq!(*received, *round.to_string());
     }
 }
 
@@ -181,7 +181,7 @@ fn nothing_is_read_from_a_client_that_leaves_the_answers_to_its_faults_unread() 
     let mut sent = 0;
     while client.try_send(&faults) {
         sent += 1;
-        assert!(sent < 2_000, "136 MB are read, and their answers are kept");
+        assert!(sent < 2_000, "the server read 136 MB and buffered the replies");
     }
 }
 
@@ -228,8 +228,8 @@ fn a_client_that_says_more_than_is_heard_still_reads_why_its_stream_ended_s4_9()
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
-    let unheard = " ".repeat(1024 * 1024);
-    client.send(&format!("<unknown/></stream:stream>{unheard}"));
+    let padding = " ".repeat(1024 * 1024);
+    client.send(&format!("<unknown/></stream:stream>{padding}"));
     let rest = client.read_until("</stream:stream>");
     assert!(rest.contains("<unsupported-stanza-type "), "{rest}");
     let end = client.read_to_end();
@@ -280,10 +280,10 @@ fn a_resource_that_is_bound_after_its_client_has_left_is_given_back() {
     let fixture = Fixture::start(|config| config.stream.negotiation_timeout_seconds = 3);
     fixture.hold_binds();
     let mut client = fixture.client();
-    client.ask_for_a_resource();
+    client.request_bind();
     fixture.port();
     client.reset();
-    fixture.wait_until_all_have_left();
+    fixture.wait_for_no_connections();
     fixture.release_binds();
     assert!(fixture.undelivered().is_empty());
 }
@@ -297,7 +297,7 @@ fn a_client_that_ends_its_side_has_not_reset_the_connection() {
     assert_eq!(fixture.metric(secured), 1);
     drop(client);
     assert!(fixture.undelivered().is_empty());
-    fixture.wait_until_all_have_left();
+    fixture.wait_for_no_connections();
     fixture.wait_for_metric(secured, 0);
     let closed = |reason: &str| {
         fixture.metric(&format!(
@@ -335,8 +335,8 @@ fn more_connections_than_allowed_are_closed() {
         client.open();
     }
     let mut third = fixture.client();
-    let told = third.read_until("</stream:stream>");
-    assert!(told.contains("<resource-constraint "), "{told}");
+    let reply = third.read_until("</stream:stream>");
+    assert!(reply.contains("<resource-constraint "), "{reply}");
     assert!(third.is_closed());
     clients[0].authenticate();
     let mut fourth = fixture.client();
@@ -353,8 +353,8 @@ fn a_node_that_is_short_of_memory_takes_neither_connections_nor_logins_s4_9_3_17
     let mut outside = fixture.client();
     halfway.send("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='ANONYMOUS'/>");
     for client in [&mut outside, &mut halfway] {
-        let told = client.read_until("</stream:stream>");
-        assert!(told.contains("<resource-constraint "), "{told}");
+        let reply = client.read_until("</stream:stream>");
+        assert!(reply.contains("<resource-constraint "), "{reply}");
     }
     let rejected = "connections_rejected_total{listener=\"c2s\",reason=\"memory\"}";
     assert_eq!(fixture.metric(rejected), 1);
@@ -371,13 +371,13 @@ fn a_client_that_sends_faster_than_its_rate_is_slowed_and_loses_nothing_s13_12()
     client.log_in();
     let began = tokio::time::Instant::now();
     client.send(&"<message><body>hi</body></message>".repeat(600));
-    let mut heard = 0;
-    while heard < 600 {
+    let mut received = 0;
+    while received < 600 {
         if let Event::Submitted(stanzas) = fixture.event() {
-            heard += stanzas.len();
+            received += stanzas.len();
         }
     }
-    // Two seconds' worth came at once, and the last turn of 64 on credit.
+    // The burst allows two seconds' worth of stanzas, and the last batch of 64 is read before the pause.
     let least = Duration::from_millis(1_000 * (600 - 400 - 64) / 200);
     assert!(began.elapsed() >= least, "{:?}", began.elapsed());
     let limited = fixture.metric("rate_limited_total{limiter=\"read_stanzas\"}");
@@ -395,7 +395,7 @@ fn a_tls_handshake_that_does_not_go_on_is_given_up() {
         config.stream.negotiation_timeout_seconds = 1;
     });
     let mut client = fixture.client_without_tls();
-    // The beginning of a record with a ClientHello.
+    // The start of a TLS record with a ClientHello.
     client.send_bytes(&[22, 3, 1, 1, 0, 1]);
     client.read_to_end().unwrap();
     fixture.wait_for_metric(
@@ -423,8 +423,8 @@ fn limits_concern_the_clients_of_a_trusted_proxy_and_not_the_proxy() {
     two.open();
     let mut three = fixture.client();
     three.send_bytes(v2);
-    let told = three.read_until("</stream:stream>");
-    assert!(told.contains("<resource-constraint "), "{told}");
+    let reply = three.read_until("</stream:stream>");
+    assert!(reply.contains("<resource-constraint "), "{reply}");
     let mut local = fixture.client();
     local.send_bytes(b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0");
     local.open();
@@ -473,6 +473,6 @@ fn a_header_from_somebody_who_is_not_trusted_is_garbage() {
     });
     let mut client = fixture.client();
     client.send("PROXY TCP4 192.0.2.1 127.0.0.1 4000 5222\r\n");
-    let told = client.read_until("</stream:stream>");
-    assert!(told.contains("<stream:error>"), "{told}");
+    let reply = client.read_until("</stream:stream>");
+    assert!(reply.contains("<stream:error>"), "{reply}");
 }

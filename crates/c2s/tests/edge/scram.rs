@@ -3,7 +3,7 @@
     clippy::unwrap_used,
     clippy::panic,
     clippy::string_slice,
-    reason = "a test that cannot go on fails"
+    reason = "a panic fails the test"
 )]
 
 use base64::Engine as _;

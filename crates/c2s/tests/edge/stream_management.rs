@@ -1,5 +1,5 @@
-//! XEP-0198 between real sockets and a stand-in for the homes.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+//! Tests of stream management (XEP-0198) over real sockets, with fake account homes.
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ pub(crate) fn owed(id: &str, order: u64) -> Delivery {
 }
 
 /// Logs in and enables stream management. Returns the client, its session's port and the resumption id.
-pub(crate) fn managed(fixture: &Fixture) -> (Client, Arc<dyn SessionPort>, String) {
+pub(crate) fn managed_client(fixture: &Fixture) -> (Client, Arc<dyn SessionPort>, String) {
     let mut client = fixture.client();
     client.authenticate_as_juliet();
     client.bind();
@@ -65,8 +65,8 @@ pub(crate) fn ids(deliveries: &[Delivery]) -> Vec<&str> {
 #[test]
 fn stanzas_count_when_they_are_settled_and_the_client_is_told_then_s4() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, _, _) = managed(&fixture);
-    // Mostly that is soon, and the answer waits for it.
+    let (mut client, _, _) = managed_client(&fixture);
+    // A stanza usually settles quickly, so the ack waits for it.
     client.send("<message id='0'><body>hi</body></message><r xmlns='urn:xmpp:sm:3'/>");
     assert!(
         client
@@ -93,7 +93,7 @@ fn stanzas_count_when_they_are_settled_and_the_client_is_told_then_s4() {
 #[test]
 fn stanzas_that_are_answered_with_an_error_count_in_both_directions_s4() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, _, _) = managed(&fixture);
+    let (mut client, _, _) = managed_client(&fixture);
     client.send("<message id='bad' to='@'/><r xmlns='urn:xmpp:sm:3'/>");
     client.read_until("</message>");
     assert!(
@@ -112,12 +112,12 @@ fn stanzas_that_are_answered_with_an_error_count_in_both_directions_s4() {
 #[test]
 fn rows_are_confirmed_by_the_client_and_not_by_the_socket_s4() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, _) = managed(&fixture);
+    let (mut client, port, _) = managed_client(&fixture);
     port.deliver(vec![owed("1", 7), owed("2", 8)]).unwrap();
     client.read_until("id='2'");
     let asked = client.read_until("<r xmlns='urn:xmpp:sm:3'/>");
-    assert!(asked.contains("</message>"), "asked behind the messages");
-    assert!(port.queued() > 0, "what is not acknowledged waits");
+    assert!(asked.contains("</message>"), "<r/> follows the messages");
+    assert!(port.queued() > 0, "unacknowledged stanzas stay queued");
     client.send("<a xmlns='urn:xmpp:sm:3' h='1'/>");
     let confirmed = || {
         fixture.wait_for(|event| match event {
@@ -136,7 +136,7 @@ fn rows_are_confirmed_by_the_client_and_not_by_the_socket_s4() {
 #[test]
 fn lost_connection_is_resumed_and_nothing_is_lost_or_doubled_s5() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1), message("2"), owed("3", 3)])
         .unwrap();
     client.read_until("id='3'");
@@ -162,7 +162,7 @@ fn lost_connection_is_resumed_and_nothing_is_lost_or_doubled_s5() {
     assert!(three.is_some() && three < four, "{again}");
     let confirmed = fixture.wait_for(|event| match event {
         Event::Confirmed(rows) => Some(rows),
-        Event::Unbound(_) => panic!("the session goes on"),
+        Event::Unbound(_) => panic!("the session must not end"),
         _ => None,
     });
     assert_eq!(confirmed, [row(1)]);
@@ -181,7 +181,7 @@ fn lost_connection_is_resumed_and_nothing_is_lost_or_doubled_s5() {
 #[test]
 fn connection_that_is_replaced_ends_with_conflict_s5() {
     let fixture = Fixture::start(|_| {});
-    let (mut old, port, id) = managed(&fixture);
+    let (mut old, port, id) = managed_client(&fixture);
     let (mut new, answer) = resume(&fixture, &id, 0);
     assert!(answer.contains("<resumed "), "{answer}");
     let rest = old.read_until("</stream:stream>");
@@ -202,7 +202,7 @@ fn connection_that_is_replaced_ends_with_conflict_s5() {
 #[test]
 fn resumption_waits_for_what_is_not_settled_s5() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, _, id) = managed(&fixture);
+    let (mut client, _, id) = managed_client(&fixture);
     fixture.hold_permits();
     client.send("<message id='1'><body>hi</body></message>");
     fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
@@ -225,7 +225,7 @@ fn resumption_waits_for_what_is_not_settled_s5() {
 #[test]
 fn home_learns_that_a_client_is_away_with_what_and_that_it_is_back_s5() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1), message("2"), owed("3", 3)])
         .unwrap();
     client.read_until("id='3'");
@@ -235,13 +235,13 @@ fn home_learns_that_a_client_is_away_with_what_and_that_it_is_back_s5() {
     assert_eq!(
         ids(&fixture.detached()),
         ["2", "3"],
-        "what is not acknowledged"
+        "unacknowledged stanzas"
     );
     port.deliver(vec![message("4"), owed("5", 5)]).unwrap();
     assert_eq!(
         ids(&fixture.detached()),
         ["4", "5"],
-        "what it is handed then"
+        "stanzas delivered while detached"
     );
     let (mut client, answer) = resume(&fixture, &id, 1);
     assert!(answer.contains("<resumed "), "{answer}");
@@ -250,7 +250,7 @@ fn home_learns_that_a_client_is_away_with_what_and_that_it_is_back_s5() {
     client.read_until("id='6'");
     client.send("<a xmlns='urn:xmpp:sm:3' h='6'/>");
     fixture.wait_for(|event| match event {
-        Event::Detached(_) => panic!("the client is there"),
+        Event::Detached(_) => panic!("the client is connected"),
         Event::Confirmed(rows) => rows.contains(&row(6)).then_some(()),
         _ => None,
     });
@@ -262,7 +262,7 @@ fn session_that_is_resumed_by_a_connection_that_has_ended_waits_again_s5() {
         config.stream.negotiation_timeout_seconds = 10;
         config.stream.close_timeout_seconds = 1;
     });
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     fixture.hold_permits();
     client.send("<message id='1'><body>hi</body></message>");
     fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
@@ -277,9 +277,9 @@ fn session_that_is_resumed_by_a_connection_that_has_ended_waits_again_s5() {
     port.deliver(vec![owed("2", 2)]).unwrap();
     let end = gone.read_until("</stream:stream>");
     assert!(end.contains("<connection-timeout "), "{end}");
-    fixture.wait_until_all_have_left();
+    fixture.wait_for_no_connections();
     fixture.release_permits();
-    assert_eq!(ids(&fixture.detached()), ["2"], "the client is away again");
+    assert_eq!(ids(&fixture.detached()), ["2"], "detached again");
     let (mut client, answer) = resume(&fixture, &id, 0);
     assert!(answer.contains("<resumed "), "{answer}");
     assert!(client.read_until("</message>").contains("id='2'"));
@@ -288,7 +288,7 @@ fn session_that_is_resumed_by_a_connection_that_has_ended_waits_again_s5() {
 #[test]
 fn session_that_is_not_resumed_in_time_gives_back_what_is_not_acknowledged_s4() {
     let fixture = Fixture::start(|config| config.session.resume_timeout_seconds = 1);
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1), message("2"), message("3")])
         .unwrap();
     client.read_until("id='3'");
@@ -301,7 +301,7 @@ fn session_that_is_not_resumed_in_time_gives_back_what_is_not_acknowledged_s4() 
     assert!(matches!(three.stanza.kind, Kind::Message(_)));
     assert!(
         three.stanza.has("delay", "urn:xmpp:delay"),
-        "when it was first sent"
+        "stamped with the first send time"
     );
     assert_eq!(
         fixture.metric("sm_detached_ended_total{reason=\"expired\"}"),
@@ -321,7 +321,7 @@ fn session_that_is_not_resumed_in_time_gives_back_what_is_not_acknowledged_s4() 
 #[test]
 fn stream_that_was_closed_is_not_resumed_s7() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![message("1")]).unwrap();
     client.read_until("id='1'");
     client.send("<a xmlns='urn:xmpp:sm:3' h='1'/></stream:stream>");
@@ -336,7 +336,7 @@ fn stream_that_was_closed_is_not_resumed_s7() {
 #[test]
 fn stream_of_somebody_else_is_as_if_there_were_none_s5() {
     let fixture = Fixture::start(|_| {});
-    let (_client, _, id) = managed(&fixture);
+    let (_client, _, id) = managed_client(&fixture);
     let answers = [id.as_str(), "unknown"].map(|id| {
         let mut other = fixture.client();
         other.open();
@@ -354,7 +354,7 @@ fn stream_of_somebody_else_is_as_if_there_were_none_s5() {
 #[test]
 fn who_acknowledges_too_much_loses_the_stream_s6() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![message("1")]).unwrap();
     client.read_until("</message>");
     client.send("<a xmlns='urn:xmpp:sm:3' h='2'/>");
@@ -372,7 +372,7 @@ fn who_acknowledges_too_much_loses_the_stream_s6() {
 #[test]
 fn who_resumes_with_too_much_leaves_the_stream_as_it_was_s6() {
     let fixture = Fixture::start(|_| {});
-    let (client, _, id) = managed(&fixture);
+    let (client, _, id) = managed_client(&fixture);
     client.reset();
     fixture.wait_for_metric("sm_detached_sessions", 1);
     let mut other = fixture.client();
@@ -389,7 +389,7 @@ fn who_resumes_with_too_much_leaves_the_stream_as_it_was_s6() {
 #[test]
 fn second_enable_ends_the_stream_s3() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, _, _) = managed(&fixture);
+    let (mut client, _, _) = managed_client(&fixture);
     client.send(ENABLE);
     let rest = client.read_until("</stream:stream>");
     assert!(
@@ -402,7 +402,7 @@ fn second_enable_ends_the_stream_s3() {
 #[test]
 fn who_does_not_acknowledge_is_told_and_everything_goes_back() {
     let fixture = Fixture::start(|config| config.session.max_unacknowledged_stanzas = 100);
-    let (mut client, port, _) = managed(&fixture);
+    let (mut client, port, _) = managed_client(&fixture);
     for id in 0..=100 {
         port.deliver(vec![message(&id.to_string())]).unwrap();
     }
@@ -415,11 +415,11 @@ fn who_does_not_acknowledge_is_told_and_everything_goes_back() {
 #[test]
 fn client_that_does_not_answer_has_lost_its_connection() {
     let fixture = Fixture::start(|config| config.session.acknowledge_timeout_seconds = 1);
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1)]).unwrap();
     client.read_until("<r xmlns='urn:xmpp:sm:3'/>");
-    assert!(client.is_closed(), "without the end of the stream");
-    assert_eq!(ids(&fixture.detached()), ["1"], "its messages wait");
+    assert!(client.is_closed(), "closed without a closing tag");
+    assert_eq!(ids(&fixture.detached()), ["1"], "its messages are kept");
     assert_eq!(fixture.metric("sm_silent_clients_total"), 1);
     let (mut client, answer) = resume(&fixture, &id, 0);
     assert!(answer.contains("<resumed "), "{answer}");
@@ -431,26 +431,26 @@ fn phone_that_sleeps_has_lost_its_connection_sooner_xep_0352() {
     let fixture = Fixture::start(|config| {
         config.session.client_state.acknowledge_timeout_seconds = 1;
     });
-    let (mut client, port, _) = managed(&fixture);
+    let (mut client, port, _) = managed_client(&fixture);
     client.send("<inactive xmlns='urn:xmpp:csi:0'/><r xmlns='urn:xmpp:sm:3'/>");
     client.read_until("<a ");
     port.deliver(vec![owed("1", 1)]).unwrap();
     client.read_until("<r xmlns='urn:xmpp:sm:3'/>");
-    assert!(client.is_closed(), "without the end of the stream");
-    assert_eq!(ids(&fixture.detached()), ["1"], "its home may call it");
+    assert!(client.is_closed(), "closed without a closing tag");
+    assert_eq!(ids(&fixture.detached()), ["1"], "the home can send a push");
 }
 
 #[test]
 fn client_is_told_what_has_arrived_before_its_stream_ends_s4() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, _) = managed(&fixture);
+    let (mut client, port, _) = managed_client(&fixture);
     client.send("<message id='1'><body>hi</body></message><r xmlns='urn:xmpp:sm:3'/>");
     client.read_until("<a xmlns='urn:xmpp:sm:3' h='1'/>");
     port.close(Close::SystemShutdown);
     let rest = client.read_until("</stream:stream>");
-    let told = rest.find("<a xmlns='urn:xmpp:sm:3' h='1'/>");
+    let ack = rest.find("<a xmlns='urn:xmpp:sm:3' h='1'/>");
     assert!(
-        told.is_some_and(|at| Some(at) < rest.find("<system-shutdown ")),
+        ack.is_some_and(|at| Some(at) < rest.find("<system-shutdown ")),
         "{rest}"
     );
 }
@@ -458,7 +458,7 @@ fn client_is_told_what_has_arrived_before_its_stream_ends_s4() {
 #[test]
 fn session_without_a_connection_ends_when_more_waits_than_may() {
     let fixture = Fixture::start(|config| config.session.max_unacknowledged_stanzas = 100);
-    let (client, port, id) = managed(&fixture);
+    let (client, port, id) = managed_client(&fixture);
     client.reset();
     fixture.wait_for_metric("sm_detached_sessions", 1);
     for id in 0..=100 {
@@ -477,10 +477,10 @@ fn session_without_a_connection_ends_when_more_waits_than_may() {
 #[test]
 fn only_so_many_sessions_wait_for_their_clients() {
     let fixture = Fixture::start(|config| config.session.max_detached = 1);
-    let (first, _, _) = managed(&fixture);
+    let (first, _, _) = managed_client(&fixture);
     first.reset();
     fixture.wait_for_metric("sm_detached_sessions", 1);
-    let (second, _, _) = managed(&fixture);
+    let (second, _, _) = managed_client(&fixture);
     second.reset();
     assert!(
         fixture.undelivered().is_empty(),
@@ -494,7 +494,7 @@ fn only_so_many_sessions_wait_for_their_clients() {
 fn session_without_a_connection_ends_when_its_resource_is_taken_or_the_node_stops() {
     let fixture = Fixture::start(|_| {});
     for reason in [Close::Conflict, Close::SystemShutdown] {
-        let (client, port, _) = managed(&fixture);
+        let (client, port, _) = managed_client(&fixture);
         port.deliver(vec![message("1")]).unwrap();
         client.reset();
         fixture.wait_for_metric("sm_detached_sessions", 1);
@@ -532,7 +532,7 @@ fn chat_state(id: &str) -> Delivery {
 #[test]
 fn inactive_client_gets_what_waits_when_it_is_active_again_and_counts_it_then_xep0352_s4_2() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, _) = managed(&fixture);
+    let (mut client, port, _) = managed_client(&fixture);
     client.send("<inactive xmlns='urn:xmpp:csi:0'/><message id='x'><body>hi</body></message>");
     assert_eq!(fixture.client_state(), ClientState::Inactive);
     fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
@@ -553,7 +553,7 @@ fn inactive_client_gets_what_waits_when_it_is_active_again_and_counts_it_then_xe
 #[test]
 fn client_that_resumes_is_active_xep0352_s5_2() {
     let fixture = Fixture::start(|_| {});
-    let (mut client, port, id) = managed(&fixture);
+    let (mut client, port, id) = managed_client(&fixture);
     client.send("<inactive xmlns='urn:xmpp:csi:0'/><message id='x'><body>hi</body></message>");
     fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
     client.reset();

@@ -1,5 +1,5 @@
 //! Tests of session transfer between two nodes, with real sockets and a fake cluster.
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on fails")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 #![expect(clippy::indexing_slicing, reason = "a test may panic")]
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -18,19 +18,19 @@ use rookery_delivery::{
 use rookery_stanza::BareJid;
 
 use crate::fixture::{Event, Fixture};
-use crate::stream_management::{ids, managed, message, owed, resume};
+use crate::stream_management::{ids, managed_client, message, owed, resume};
 
-/// The home's view of the session.
-const KNOWN: &[u8] = b"known";
+/// The home's state for the session, which must survive the transfer.
+const HOME_STATE: &[u8] = b"known";
 
 /// A fake cluster: the routing table, the link between the nodes, and the home of an account with one session.
 #[derive(Debug, Default)]
-struct Between {
+struct FakeCluster {
     nodes: OnceLock<[(Arc<dyn LocalSessions>, ArbiterHandle); 2]>,
     home: Mutex<Home>,
-    /// The table does not change.
+    /// Whether routing table updates fail, so that the session cannot move.
     is_stuck: AtomicBool,
-    /// The nodes stop and save their sessions.
+    /// Whether the nodes save their sessions on shutdown.
     is_saving: AtomicBool,
 }
 
@@ -38,18 +38,18 @@ struct Between {
 #[derive(Debug, Default)]
 struct Home {
     port: Option<Arc<dyn SessionPort>>,
-    /// A session that is about to move.
+    /// The port of the suspended session, during a transfer.
     former: Option<Arc<dyn SessionPort>>,
     waiting: Vec<Delivery>,
 }
 
-/// One node's view of the other.
+/// The fake cluster as seen by the node with this index.
 #[derive(Debug)]
-struct View(Arc<Between>, usize);
+struct NodeView(Arc<FakeCluster>, usize);
 
-struct Pair {
+struct TwoNodes {
     nodes: [Fixture; 2],
-    between: Arc<Between>,
+    cluster: Arc<FakeCluster>,
 }
 
 impl Home {
@@ -61,7 +61,7 @@ impl Home {
     }
 }
 
-impl Between {
+impl FakeCluster {
     fn deliver(&self, delivery: Delivery) {
         self.home.lock().deliver(delivery);
     }
@@ -70,7 +70,7 @@ impl Between {
     fn suspend(&self) {
         let mut home = self.home.lock();
         let port = home.port.take().unwrap();
-        port.suspended(Bytes::from_static(KNOWN));
+        port.suspended(Bytes::from_static(HOME_STATE));
         home.former = Some(port);
     }
 
@@ -84,7 +84,7 @@ impl Between {
     }
 }
 
-impl SessionTransfer for View {
+impl SessionTransfer for NodeView {
     fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
         let (local_sessions, _) = &self.0.nodes.get().unwrap()[1 - self.1];
         let here = NodeId(self.1 as u64);
@@ -110,51 +110,51 @@ impl SessionTransfer for View {
             self.0.arrive(former.unwrap());
             return async { Err(MoveError::Stays) }.boxed();
         }
-        let (between, session) = (Arc::clone(&self.0), session.clone());
+        let (cluster, session) = (Arc::clone(&self.0), session.clone());
         let (_, arbiter) = &self.0.nodes.get().unwrap()[usize::try_from(to.0).unwrap()];
         arbiter.spawn_fn(move || {
-            let (local_sessions, _) = &between.nodes.get().unwrap()[usize::try_from(to.0).unwrap()];
+            let (local_sessions, _) = &cluster.nodes.get().unwrap()[usize::try_from(to.0).unwrap()];
             let arrived = local_sessions.take(&session, &written).unwrap();
-            assert_eq!(arrived.state, KNOWN);
-            between.home.lock().former = None;
-            between.arrive(arrived.port);
+            assert_eq!(arrived.state, HOME_STATE);
+            cluster.home.lock().former = None;
+            cluster.arrive(arrived.port);
         });
         async { Ok(()) }.boxed()
     }
 }
 
-impl Pair {
+impl TwoNodes {
     fn start() -> Self {
-        let between = Arc::new(Between::default());
+        let cluster = Arc::new(FakeCluster::default());
         let nodes = [0, 1].map(|own| {
-            let view = View(Arc::clone(&between), own);
-            Fixture::start_among(Some(Arc::new(view)), |_| {})
+            let view = NodeView(Arc::clone(&cluster), own);
+            Fixture::start_in_cluster(Some(Arc::new(view)), |_| {})
         });
-        between
+        cluster
             .nodes
             .set([nodes[0].local_sessions(), nodes[1].local_sessions()])
             .unwrap();
         for node in &nodes {
-            let between = Arc::clone(&between);
-            node.on_suspend(Box::new(move || between.suspend()));
+            let cluster = Arc::clone(&cluster);
+            node.on_suspend(Box::new(move || cluster.suspend()));
         }
-        Self { nodes, between }
+        Self { nodes, cluster }
     }
 
     fn deliver(&self, delivery: Delivery) {
-        self.between.deliver(delivery);
+        self.cluster.deliver(delivery);
     }
 
     fn set_port(&self, port: Arc<dyn SessionPort>) {
-        self.between.home.lock().port = Some(port);
+        self.cluster.home.lock().port = Some(port);
     }
 }
 
 #[test]
 fn stream_is_resumed_on_the_other_node_and_nothing_is_lost_or_doubled() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
-    let (mut client, port, id) = managed(first);
+    let (mut client, port, id) = managed_client(first);
     pair.set_port(port);
     pair.deliver(owed("1", 1));
     pair.deliver(message("2"));
@@ -192,9 +192,9 @@ fn stream_is_resumed_on_the_other_node_and_nothing_is_lost_or_doubled() {
 
 #[test]
 fn connection_that_there_still_is_ends_with_conflict() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
-    let (mut old, port, id) = managed(first);
+    let (mut old, port, id) = managed_client(first);
     pair.set_port(port);
     let (mut new, answer) = resume(second, &id, 0);
     assert!(answer.contains("<resumed "), "{answer}");
@@ -206,9 +206,9 @@ fn connection_that_there_still_is_ends_with_conflict() {
 
 #[test]
 fn session_does_not_leave_before_all_is_settled_that_its_client_sent() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
-    let (mut client, port, id) = managed(first);
+    let (mut client, port, id) = managed_client(first);
     pair.set_port(port);
     first.hold_permits();
     client.send("<message id='1'><body>hi</body></message>");
@@ -219,7 +219,7 @@ fn session_does_not_leave_before_all_is_settled_that_its_client_sent() {
         "<resume xmlns='urn:xmpp:sm:3' previd='{id}' h='0'/>"
     ));
     client.read_until("</stream:stream>");
-    assert!(pair.between.home.lock().port.is_some(), "it has not left");
+    assert!(pair.cluster.home.lock().port.is_some(), "not transferred yet");
     first.release_permits();
     let answer = other.read_until("/>");
     assert!(
@@ -230,19 +230,19 @@ fn session_does_not_leave_before_all_is_settled_that_its_client_sent() {
 
 #[test]
 fn session_that_cannot_leave_goes_on_waiting() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
-    let (mut client, port, id) = managed(first);
+    let (mut client, port, id) = managed_client(first);
     pair.set_port(port);
     pair.deliver(owed("1", 1));
     client.read_until("id='1'");
-    pair.between.is_stuck.store(true, Ordering::SeqCst);
+    pair.cluster.is_stuck.store(true, Ordering::SeqCst);
     let (mut refused, _) = resume(second, &id, 0);
     refused.read_until("<resource-constraint ");
     assert_eq!(
         ids(&first.detached()),
         ["1"],
-        "its home knows that it waits"
+        "the home is notified of the detachment"
     );
     let failed = "sm_resumptions_total{origin=\"other_node\",result=\"handover_failed\"}";
     assert_eq!(second.metric(failed), 1);
@@ -253,7 +253,7 @@ fn session_that_cannot_leave_goes_on_waiting() {
 
 #[test]
 fn stream_that_no_node_knows_is_not_resumed() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let (mut client, answer) = resume(&pair.nodes[0], "unknown", 0);
     assert!(answer.contains("<failed "), "{answer}");
     client.read_until("</failed>");
@@ -262,9 +262,9 @@ fn stream_that_no_node_knows_is_not_resumed() {
 
 #[test]
 fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
-    let (mut client, port, id) = managed(first);
+    let (mut client, port, id) = managed_client(first);
     pair.set_port(port);
     pair.deliver(owed("1", 1));
     client.read_until("id='1'");
@@ -275,12 +275,12 @@ fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
     }
     second.wait_for_metric("sm_detached_sessions", 1);
     client.read_until("<a xmlns='urn:xmpp:sm:3' h='0'/>");
-    assert!(client.is_closed(), "without the end of the stream");
+    assert!(client.is_closed(), "closed without a closing tag");
     pair.deliver(owed("2", 2));
     assert_eq!(
         ids(&second.detached()),
         ["1", "2"],
-        "its client does not come"
+        "the session stays detached"
     );
     let (mut client, answer) = resume(second, &id, 1);
     assert!(answer.contains("<resumed "), "{answer}");
@@ -289,13 +289,13 @@ fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
 
 #[test]
 fn session_that_waits_outlives_the_shutdown_of_a_node_that_writes_it_down() {
-    let pair = Pair::start();
+    let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
-    let (client, port, id) = managed(first);
+    let (client, port, id) = managed_client(first);
     pair.set_port(Arc::clone(&port));
     client.reset();
     first.wait_for_metric("sm_detached_sessions", 1);
-    pair.between.is_saving.store(true, Ordering::SeqCst);
+    pair.cluster.is_saving.store(true, Ordering::SeqCst);
     port.close(Close::SystemShutdown);
     let (_, answer) = resume(second, &id, 0);
     assert!(answer.contains("<resumed "), "{answer}");
@@ -305,17 +305,17 @@ fn session_that_waits_outlives_the_shutdown_of_a_node_that_writes_it_down() {
 #[test]
 fn client_that_changes_nodes_again_and_again_gets_each_message_once_and_in_order() {
     const MOVES: usize = 60;
-    let pair = Pair::start();
-    let (mut client, port, id) = managed(&pair.nodes[0]);
+    let pair = TwoNodes::start();
+    let (mut client, port, id) = managed_client(&pair.nodes[0]);
     pair.set_port(port);
     let wanted = Arc::new(AtomicUsize::new(0));
-    let (between, limit) = (Arc::clone(&pair.between), Arc::clone(&wanted));
+    let (cluster, limit) = (Arc::clone(&pair.cluster), Arc::clone(&wanted));
     let sending = std::thread::spawn(move || {
         for number in 1..=MOVES * 20 {
             while number > limit.load(Ordering::SeqCst) + 200 {
                 std::thread::yield_now();
             }
-            between.deliver(message(&number.to_string()));
+            cluster.deliver(message(&number.to_string()));
         }
     });
     let mut handled = 0;
@@ -346,5 +346,5 @@ fn client_that_changes_nodes_again_and_again_gets_each_message_once_and_in_order
         client = next;
     }
     sending.join().unwrap();
-    assert_eq!(pair.between.home.lock().waiting.len(), 0);
+    assert_eq!(pair.cluster.home.lock().waiting.len(), 0);
 }
