@@ -208,7 +208,7 @@ mod tests {
         ] {
             std::fs::write(&file, contents).unwrap();
             assert_eq!(lists.reload().is_ok(), is_good, "{contents}");
-            assert!(lists.reload().is_ok(), "it is said once");
+            assert!(lists.reload().is_ok(), "an error is reported only once");
             assert_eq!(holds.get().names(&tybalt), names, "{contents}");
         }
     }

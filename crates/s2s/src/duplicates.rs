@@ -198,22 +198,22 @@ mod tests {
         pairs.insert(Pair::new("capulet.example", "montague.example"));
         let left = |ids: &[&str], stream, now| {
             let stanzas = ids.iter().map(|id| message(id)).collect();
-            let (brought, _) = repeats.filter_batch(stanzas, &tracker, (stream, now));
-            brought.len()
+            let (passed, _) = repeats.filter_batch(stanzas, &tracker, (stream, now));
+            passed.len()
         };
         let [first, second, third] = [(); 3].map(|()| repeats.stream());
-        let heard = left(&["1", "1", "2"], first, now);
-        assert_eq!(heard, 3, "who says it twice means it twice");
+        let accepted = left(&["1", "1", "2"], first, now);
+        assert_eq!(accepted, 3, "a repeat on the same stream is not a duplicate");
         assert_eq!(left(&["2", "3"], second, now), 1);
         assert_eq!(
             left(&["2", "3"], third, now),
             0,
-            "that one was cut off, too"
+            "resent again after the second stream broke"
         );
-        assert_eq!(left(&["2"], third, now), 1, "he says it again");
+        assert_eq!(left(&["2"], third, now), 1, "a repeat on the same stream");
         assert_eq!(left(&["3"], first, now + 2 * DUPLICATE_WINDOW), 1);
         repeats.end(third, &pairs);
-        assert_eq!(left(&["2"], first, now), 1, "somebody counts anew");
+        assert_eq!(left(&["2"], first, now), 1, "ids may be reused after a stream has ended");
         (0..4000).for_each(|id| assert_eq!(left(&[&format!("n{id}")], first, now), 1));
         assert!(
             repeats
@@ -232,8 +232,8 @@ mod tests {
             repeats.filter_batch(vec![message("1")], tracker, by)
         };
         bring(&tracker);
-        let (brought, settling) = bring(&InFlight::default());
-        assert!(brought.is_empty() && !settling[0].is_over());
+        let (passed, settling) = bring(&InFlight::default());
+        assert!(passed.is_empty() && !settling[0].is_over());
         drop(tracker);
         assert!(settling[0].is_over());
     }
@@ -246,8 +246,8 @@ mod tests {
                 ["1", "1", "2"].map(message).to_vec(),
             );
             let by = (repeats.stream(), Instant::now());
-            let (brought, _) = repeats.filter_batch(stanzas, &InFlight::default(), by);
-            brought
+            let (passed, _) = repeats.filter_batch(stanzas, &InFlight::default(), by);
+            passed
                 .into_iter()
                 .map(|(_, id)| id.unwrap())
                 .collect::<Vec<_>>()

@@ -325,7 +325,7 @@ mod tests {
 
     const LIST: &str = "lists.example/spammers";
 
-    fn said(text: &str) -> Stanza {
+    fn parse_stanza(text: &str) -> Stanza {
         let namespaces = rookery_xml::StreamNamespaces::with_default(ns::CLIENT);
         let limits = rookery_xml::Limits::default();
         Stanza::parse(text.to_owned().into(), &namespaces, &limits).unwrap()
@@ -334,7 +334,7 @@ mod tests {
     fn page(id: &str, items: impl Iterator<Item = String>, last: &str) -> Stanza {
         let items: Vec<_> = items.map(|id| format!("<item id='{id}'/>")).collect();
         let items = items.concat();
-        said(&format!(
+        parse_stanza(&format!(
             "<iq type='result' id='{id}' from='lists.example' to='a.example'><pubsub xmlns='{PUBSUB}'><items node='spammers'>\
              {items}</items><set xmlns='{}'><first>x</first><last>{last}</last><count>{}</count></set></pubsub></iq>",
             ns::RESULT_SET,
@@ -343,7 +343,7 @@ mod tests {
     }
 
     fn event(change: &str) -> Stanza {
-        said(&format!(
+        parse_stanza(&format!(
             "<message from='lists.example' to='a.example'><event xmlns='{}'><items node='spammers'>{change}</items></event></message>",
             ns::PUBSUB_EVENT
         ))
@@ -364,7 +364,7 @@ mod tests {
         next.unwrap()[0].write(&mut written);
         let written = String::from_utf8(written).unwrap();
         assert!(written.contains("<after>here</after>"), "{written}");
-        assert!(!names("spammer1@example.net"), "half of a list is none");
+        assert!(!names("spammer1@example.net"), "a partial list is not applied");
         let rest = ["bad.example".to_owned()].into_iter();
         let next = published.apply_stanza(&page(NEXT_PAGE_ID, rest, "end"));
         assert!(next.unwrap().is_empty());
@@ -373,7 +373,7 @@ mod tests {
             "<item id='new@example.net'/><retract id='bad.example'/>",
         ));
         assert!(names("new@example.net") && !names("anybody@bad.example"));
-        let for_us = |said: &Stanza| published.is_for("a.example", said);
+        let for_us = |stanza: &Stanza| published.is_for("a.example", stanza);
         assert!(for_us(&event("")));
         for (from, to) in [
             ("lists.example", "juliet@a.example"),
@@ -384,7 +384,7 @@ mod tests {
                 &event("").with_from(address(from)).with_to(address(to))
             ));
         }
-        let other = said("<message from='lists.example' to='a.example'><body>x</body></message>");
+        let other = parse_stanza("<message from='lists.example' to='a.example'><body>x</body></message>");
         assert!(published.apply_stanza(&other).is_none());
         assert!(published.due(&[], now).is_empty() && !names("new@example.net"));
     }

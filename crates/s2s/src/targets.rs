@@ -112,7 +112,7 @@ mod tests {
 
     use super::*;
 
-    /// One lookup per SRV record, which takes so many milliseconds. Its address has the record's position as port.
+    /// Creates one lookup per SRV record, with these delays in milliseconds. Each target's port is its record's index.
     fn targets(delays: &[u64]) -> Targets<'static> {
         let mut targets = Targets::default();
         for (port, &delay) in (0_u16..).zip(delays) {

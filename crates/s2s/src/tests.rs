@@ -1,4 +1,4 @@
-//! Both kinds of streams talk with each other, as two servers would.
+//! Tests that connect an outbound stream to an inbound stream, as two federating servers would.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ const MONTAGUE: &str = "montague.example";
 const STANZAS: Purpose = Purpose::Stanzas { wants_bidi: true };
 
 /// One stream from capulet.example to montague.example.
-struct Streams {
+struct StreamPair {
     opening: OutboundNegotiation,
     stream: Stream,
     /// The dialback claims that montague.example has to verify.
@@ -26,7 +26,7 @@ struct Streams {
     outcome: Vec<opening::Effect>,
     stanzas: usize,
     /// The last output of the receiving server.
-    last_word: String,
+    last_output: String,
 }
 
 fn policy(local: &str, has_dialback: bool) -> Arc<Policy> {
@@ -42,8 +42,9 @@ fn policy(local: &str, has_dialback: bool) -> Arc<Policy> {
     ))
 }
 
-impl Streams {
-    /// Begins; `proven`: whose certificates prove their domains. The receiving server may insist on one.
+impl StreamPair {
+    /// Starts the negotiation. `proven` tells whether the initiating and the receiving server have valid certificates.
+    /// Without `has_dialback`, the receiving server requires a certificate.
     fn begin(proven: [bool; 2], has_dialback: bool, purpose: Purpose) -> Self {
         let config = Arc::new(rookery_stream::Config::default());
         let pair = Pair {
@@ -57,7 +58,7 @@ impl Streams {
             claims: Vec::new(),
             outcome: Vec::new(),
             stanzas: 0,
-            last_word: String::new(),
+            last_output: String::new(),
         };
         let mut effects = Vec::new();
         streams.opening.begin(&mut effects);
@@ -85,10 +86,10 @@ impl Streams {
     }
 
     fn answer(&mut self, effects: Vec<stream::Effect>, proven: [bool; 2]) {
-        let mut said = Vec::new();
+        let mut output = Vec::new();
         for effect in effects {
             match effect {
-                stream::Effect::Send(bytes) | stream::Effect::End(bytes) => said.extend(bytes),
+                stream::Effect::Send(bytes) | stream::Effect::End(bytes) => output.extend(bytes),
                 stream::Effect::StartTls => {
                     let proof = move |domain: &str| proven[0] && domain == CAPULET;
                     self.stream.secured(Box::new(proof));
@@ -103,9 +104,9 @@ impl Streams {
                 | stream::Effect::Proved(_) => {}
             }
         }
-        self.last_word = String::from_utf8(said.clone()).unwrap();
+        self.last_output = String::from_utf8(output.clone()).unwrap();
         let mut next = Vec::new();
-        self.opening.receive(&said, &mut next);
+        self.opening.receive(&output, &mut next);
         self.send(next, proven);
     }
 
@@ -117,7 +118,7 @@ impl Streams {
         self.answer(answers, [false; 2]);
     }
 
-    fn say(&mut self, stanza: &str) {
+    fn send_text(&mut self, stanza: &str) {
         self.send(vec![opening::Effect::Send(stanza.into())], [false; 2]);
     }
 
@@ -132,15 +133,15 @@ fn message(from: &str, to: &str) -> String {
 
 #[test]
 fn a_certificate_proves_a_domain_xep0178_s3() {
-    let mut streams = Streams::begin([true, true], false, STANZAS);
+    let mut streams = StreamPair::begin([true, true], false, STANZAS);
     assert!(streams.is_ready(), "{:?}", streams.outcome);
-    streams.say(&message(CAPULET, MONTAGUE));
+    streams.send_text(&message(CAPULET, MONTAGUE));
     assert_eq!((streams.stanzas, streams.claims.len()), (1, 0));
 }
 
 #[test]
 fn whoever_has_no_certificate_proves_himself_by_a_key_xep0220_s2() {
-    let mut streams = Streams::begin([false, false], true, STANZAS);
+    let mut streams = StreamPair::begin([false, false], true, STANZAS);
     assert!(streams.outcome.is_empty());
     let Claim {
         local, remote, key, ..
@@ -153,23 +154,23 @@ fn whoever_has_no_certificate_proves_himself_by_a_key_xep0220_s2() {
     );
     streams.verify(Verdict::Valid);
     assert!(streams.is_ready(), "{:?}", streams.outcome);
-    streams.say(&message(CAPULET, MONTAGUE));
+    streams.send_text(&message(CAPULET, MONTAGUE));
     assert_eq!(streams.stanzas, 1);
 }
 
 #[test]
 fn a_key_that_is_not_its_own_ends_the_stream_xep0220_s2_2_1() {
-    let mut streams = Streams::begin([false, false], true, STANZAS);
+    let mut streams = StreamPair::begin([false, false], true, STANZAS);
     streams.verify(Verdict::Invalid);
     let refused = &streams.outcome[0];
     let expected = NegotiationError::AuthRefused(Verdict::Invalid).to_string();
     assert!(matches!(refused, opening::Effect::Failed(why) if why.to_string() == expected));
-    assert!(streams.last_word.ends_with("</stream:stream>"));
+    assert!(streams.last_output.ends_with("</stream:stream>"));
 }
 
 #[test]
 fn without_dialback_only_certificates_count() {
-    let streams = Streams::begin([false, true], false, STANZAS);
+    let streams = StreamPair::begin([false, true], false, STANZAS);
     assert!(
         matches!(&streams.outcome[..], [opening::Effect::Failed(_)]),
         "{:?}",
@@ -183,13 +184,13 @@ fn nobody_speaks_for_a_domain_that_he_has_not_proved_rfc6120_s8_1_2_2() {
         ("tybalt.example", MONTAGUE, StreamCondition::InvalidFrom),
         (CAPULET, "verona.example", StreamCondition::HostUnknown),
     ] {
-        let mut streams = Streams::begin([true, true], true, STANZAS);
-        streams.say(&message(from, to));
+        let mut streams = StreamPair::begin([true, true], true, STANZAS);
+        streams.send_text(&message(from, to));
         assert_eq!(streams.stanzas, 0);
         assert!(
-            streams.last_word.contains(condition.as_str()),
+            streams.last_output.contains(condition.as_str()),
             "{}",
-            streams.last_word
+            streams.last_output
         );
     }
 }
@@ -203,7 +204,7 @@ fn a_server_knows_its_own_keys_xep0220_s2_2_2() {
             id: "7".to_owned(),
             key,
         };
-        let streams = Streams::begin([false, false], true, purpose);
+        let streams = StreamPair::begin([false, false], true, purpose);
         let outcome = &streams.outcome[..];
         assert!(
             matches!(outcome, [opening::Effect::Verdict(it)] if *it == verdict),
@@ -214,57 +215,57 @@ fn a_server_knows_its_own_keys_xep0220_s2_2_2() {
 
 #[test]
 fn what_is_wrong_with_one_pair_leaves_the_others_alone_xep0220_s2_5() {
-    let mut streams = Streams::begin([true, true], true, STANZAS);
+    let mut streams = StreamPair::begin([true, true], true, STANZAS);
     for (from, to, condition) in [
         (CAPULET, "verona.example", Condition::ItemNotFound),
         ("tybalt.example", MONTAGUE, Condition::PolicyViolation),
     ] {
-        streams.say(&format!("<db:result from='{from}' to='{to}'>x</db:result>"));
-        let said = &streams.last_word;
+        streams.send_text(&format!("<db:result from='{from}' to='{to}'>x</db:result>"));
+        let output = &streams.last_output;
         assert!(
-            said.contains("type='error'") && said.contains(condition.as_str()),
-            "{said}"
+            output.contains("type='error'") && output.contains(condition.as_str()),
+            "{output}"
         );
     }
-    streams.say(&message(CAPULET, MONTAGUE));
+    streams.send_text(&message(CAPULET, MONTAGUE));
     assert_eq!(streams.stanzas, 1);
 }
 
 /// Feeds bytes to an established stream, and returns its output and the stanzas that it accepts.
-fn hear(stream: &mut Stream, said: &[u8]) -> (Vec<u8>, usize) {
+fn feed(stream: &mut Stream, input: &[u8]) -> (Vec<u8>, usize) {
     let mut effects = Vec::new();
-    stream.receive(said, &mut effects);
+    stream.receive(input, &mut effects);
     let is_stanza = |effect: &&stream::Effect| matches!(effect, stream::Effect::Stanza(_));
     let stanzas = effects.iter().filter(is_stanza).count();
-    let said = effects.into_iter().flat_map(|effect| match effect {
+    let output = effects.into_iter().flat_map(|effect| match effect {
         stream::Effect::Send(bytes) | stream::Effect::End(bytes) => bytes,
         _ => Vec::new(),
     });
-    (said.collect(), stanzas)
+    (output.collect(), stanzas)
 }
 
 #[test]
 fn a_stream_goes_both_ways_if_both_servers_want_that_xep0288_s2() {
     for wants_bidi in [true, false] {
-        let streams = Streams::begin([true, true], true, Purpose::Stanzas { wants_bidi });
+        let streams = StreamPair::begin([true, true], true, Purpose::Stanzas { wants_bidi });
         let theirs = streams.stream;
         assert_eq!(theirs.may_send_as(MONTAGUE, CAPULET), wants_bidi);
         assert!(!theirs.may_send_as("verona.example", CAPULET));
         let mut ours = streams.opening.finish(Box::new(|_| true)).unwrap();
-        let (answer, stanzas) = hear(&mut ours, message(MONTAGUE, CAPULET).as_bytes());
+        let (answer, stanzas) = feed(&mut ours, message(MONTAGUE, CAPULET).as_bytes());
         assert_eq!((answer.len(), stanzas), (0, usize::from(wants_bidi)));
     }
 }
 
 #[test]
 fn several_domains_share_a_stream_xep0220_s2_6() {
-    let streams = Streams::begin([true, true], true, STANZAS);
+    let streams = StreamPair::begin([true, true], true, STANZAS);
     let (mut theirs, mut ours) = (streams.stream, streams.opening);
     // Bytes that arrive with the end of the negotiation are processed by the established stream.
     let mut nothing = Vec::new();
     ours.receive(message(MONTAGUE, CAPULET).as_bytes(), &mut nothing);
     let mut ours = ours.finish(Box::new(|_| true)).unwrap();
-    assert!(nothing.is_empty() && hear(&mut ours, b"").1 == 1);
+    assert!(nothing.is_empty() && feed(&mut ours, b"").1 == 1);
     let (rooms, mut effects) = ("rooms.capulet.example", Vec::new());
     assert!(ours.claim(&Pair::new(rooms, MONTAGUE), &mut effects));
     let [stream::Effect::Send(key)] = &effects[..] else {
@@ -280,16 +281,16 @@ fn several_domains_share_a_stream_xep0220_s2_6() {
     assert!(!ours.may_send_as(rooms, MONTAGUE));
     for answer in answers {
         if let stream::Effect::Send(answer) = answer {
-            assert!(hear(&mut ours, &answer).0.is_empty());
+            assert!(feed(&mut ours, &answer).0.is_empty());
         }
     }
     assert!(ours.may_send_as(rooms, MONTAGUE));
-    assert_eq!(hear(&mut theirs, message(rooms, MONTAGUE).as_bytes()).1, 1);
+    assert_eq!(feed(&mut theirs, message(rooms, MONTAGUE).as_bytes()).1, 1);
 }
 
 /// An authenticated stream from capulet.example to montague.example, at the receiving server.
 fn authenticated() -> Stream {
-    Streams::begin([true, true], true, STANZAS).stream
+    StreamPair::begin([true, true], true, STANZAS).stream
 }
 
 /// Feeds `input` in pieces. Describes each stanza as the peer or a local user would see the outcome.
@@ -416,7 +417,7 @@ fn header_and_key(from: &str, to: &str) -> Vec<u8> {
 #[test]
 fn an_authenticated_peer_may_address_every_local_domain() {
     let mut stream = secured(&[MONTAGUE, "rooms.example"], true);
-    hear(&mut stream, &header_and_key(CAPULET, "rooms.example"));
+    feed(&mut stream, &header_and_key(CAPULET, "rooms.example"));
     assert_eq!(
         outcomes(&mut stream, &message(CAPULET, MONTAGUE)),
         ["delivered"]
@@ -425,7 +426,7 @@ fn an_authenticated_peer_may_address_every_local_domain() {
 
 #[test]
 fn only_a_bidirectional_stream_is_shared_by_our_domains() {
-    let streams = Streams::begin([true, true], true, Purpose::Stanzas { wants_bidi: false });
+    let streams = StreamPair::begin([true, true], true, Purpose::Stanzas { wants_bidi: false });
     let mut ours = streams.opening.finish(Box::new(|_| true)).unwrap();
     assert!(!ours.claim(&Pair::new("rooms.example", MONTAGUE), &mut Vec::new()));
 }
@@ -439,7 +440,7 @@ fn domains_are_sent_back_as_the_peer_spells_them() {
         let mut stream = secured(&["bücher.example"], true);
         let input = String::from_utf8(header_and_key(remote, local)).unwrap();
         let input = input.replace("<db:", "<bidi xmlns='urn:xmpp:bidi'/><db:");
-        let (answer, _) = hear(&mut stream, input.as_bytes());
+        let (answer, _) = feed(&mut stream, input.as_bytes());
         assert_eq!(stream.is_bidirectional(), !local.is_ascii());
         let answer = String::from_utf8(answer).unwrap();
         let addresses = format!("from='{local}' to='{remote}'");

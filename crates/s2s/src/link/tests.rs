@@ -24,7 +24,7 @@ fn what_is_not_acknowledged_is_sent_again_in_order_xep0198_s5() {
     let mut link = link(&["1", "2", "3"]);
     let first = link.write(|_| true, |_| true).bytes;
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["1"]);
-    assert!(link.acknowledge(7).is_none(), "so many were never sent");
+    assert!(link.acknowledge(7).is_none(), "the count exceeds the stanzas sent");
     link.send_again();
     let again = link.write(|_| true, |_| true).bytes;
     assert!(first.ends_with(&again) && again.len() < first.len());
@@ -60,7 +60,7 @@ fn a_stanza_that_ends_every_stream_goes_back_and_the_rest_goes_on() {
     let mut link = link(&["1", "2", "3"]);
     link.write(|_| true, |_| true);
     link.acknowledge(1);
-    assert!(link.objected().is_none(), "it may be about something else");
+    assert!(link.objected().is_none(), "one error does not blame the stanza");
     link.begin(None, 0);
     link.write(|_| true, |_| true);
     assert_eq!(ids(link.objected().as_slice()), ["2"]);
