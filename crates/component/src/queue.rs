@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    const ROOM: QueueLimits = QueueLimits {
+    const LIMITS: QueueLimits = QueueLimits {
         stanzas: 4,
         bytes: 1_000,
     };
@@ -157,8 +157,8 @@ mod tests {
 
     #[test]
     fn a_full_queue_has_no_room_by_number_and_by_bytes() {
-        let mut queue = Queue::new(ROOM);
-        assert!(queue.has_room(5_000), "alone");
+        let mut queue = Queue::new(LIMITS);
+        assert!(queue.has_room(5_000), "an empty queue accepts any size");
         queue.push(message(0));
         assert!(!queue.has_room(5_000));
         for id in 1..4 {
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn only_what_was_taken_whole_is_written() {
-        let mut queue = Queue::new(ROOM);
+        let mut queue = Queue::new(LIMITS);
         queue.take_over(ConnectionId(1));
         (0..3).for_each(|id| queue.push(message(id)));
         let mut buffer = Vec::new();
@@ -192,7 +192,7 @@ mod tests {
         };
         let (start, credit) = (Instant::now(), Credit::new(load));
         let late = start + Duration::from_secs(30);
-        let mut queue = Queue::new(ROOM);
+        let mut queue = Queue::new(LIMITS);
         queue.take_over(ConnectionId(1));
         for (id, since) in [(0, start), (1, start), (2, start), (3, late)] {
             let mut outward = message(id);
@@ -208,13 +208,13 @@ mod tests {
         }
         assert_eq!(ids(&queue.take_overdue(start)), [0; 0]);
         assert_eq!(ids(&queue.take_overdue(late)), [1]);
-        assert_eq!(credit.in_flight().stanzas, 1, "that of the last");
+        assert_eq!(credit.in_flight().stanzas, 1, "only the last stanza still holds credit");
         assert_eq!(ids(&queue.abandon()), [0, 2, 3]);
     }
 
     #[test]
     fn a_newer_connection_goes_on_where_the_older_one_was() {
-        let mut queue = Queue::new(ROOM);
+        let mut queue = Queue::new(LIMITS);
         assert_eq!(queue.take_over(ConnectionId(1)), None);
         (0..2).for_each(|id| queue.push(message(id)));
         queue.write(0, &mut Vec::new(), usize::MAX);

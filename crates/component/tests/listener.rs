@@ -1,8 +1,8 @@
-//! Components on real sockets, with a stand-in for the homes.
+//! Tests of the component listener over real sockets, with fake account homes.
 #![expect(
     clippy::unwrap_used,
     clippy::expect_used,
-    reason = "a test that cannot go on fails"
+    reason = "a panic fails the test"
 )]
 
 use std::fmt::Write as _;
@@ -29,7 +29,7 @@ use sha1::{Digest, Sha1};
 use tokio::runtime::{Handle, Runtime};
 
 /// How long a test waits for something that must happen.
-const PATIENCE: Duration = Duration::from_secs(20);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 const NAME: &str = "irc.example.com";
 const SECRET: &str = "correct horse";
 
@@ -45,8 +45,8 @@ enum Event {
 struct FakeHomes(SyncSender<Event>);
 
 impl FakeHomes {
-    fn tell(&self, event: Event) {
-        // The test may have seen enough.
+    fn record(&self, event: Event) {
+        // The test may have finished already.
         drop(self.0.send(event));
     }
 }
@@ -58,7 +58,7 @@ impl ServiceInlet for FakeHomes {
 
     fn submit(&self, batch: Vec<(Stanza, Option<IngressId>)>, permit: Permit) {
         let stanzas = batch.into_iter().map(|(stanza, _)| stanza);
-        self.tell(Event::Submitted(stanzas.collect(), permit));
+        self.record(Event::Submitted(stanzas.collect(), permit));
     }
 
     fn pass(&self, _: Vec<Routed>) -> Option<BoxFuture<'static, ()>> {
@@ -70,11 +70,11 @@ impl ServiceInlet for FakeHomes {
     }
 
     fn written(&self, kind: Kind) {
-        self.tell(Event::Written(kind));
+        self.record(Event::Written(kind));
     }
 
     fn returned(&self, batch: Vec<ServiceStanza>, _why: Unreachable) -> BoxFuture<'static, ()> {
-        self.tell(Event::Returned(batch));
+        self.record(Event::Returned(batch));
         ready(()).boxed()
     }
 }
@@ -86,7 +86,7 @@ struct Fixture {
     registry: Registry,
 }
 
-/// Plays a test with a listener for one component.
+/// Runs a test against a listener that is configured for one component.
 fn run(change: impl FnOnce(&mut Listener), test: impl FnOnce(&Fixture)) {
     let runtime = Runtime::new().unwrap();
     let mut config = Listener {
@@ -133,17 +133,17 @@ fn run(change: impl FnOnce(&mut Listener), test: impl FnOnce(&Fixture)) {
 }
 
 fn stop(runtime: &Handle, fixture: &Fixture) {
-    runtime.block_on(fixture.listening.stop(PATIENCE));
+    runtime.block_on(fixture.listening.stop(WAIT_TIMEOUT));
 }
 
 // === impl Fixture ===
 
 impl Fixture {
-    /// A peer that has sent its header, and has the answer.
+    /// Connects and exchanges stream headers. Returns the peer and the stream id.
     fn greet(&self) -> (Peer, String) {
         let address = self.listening.addresses.first().unwrap();
         let socket = TcpStream::connect(address).unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         let mut peer = Peer {
             socket,
             seen: String::new(),
@@ -158,7 +158,7 @@ impl Fixture {
         (peer, id)
     }
 
-    /// A component that is connected.
+    /// Connects and completes the component handshake.
     fn connect(&self) -> Peer {
         let (mut peer, id) = self.greet();
         peer.send(&handshake(&id, SECRET));
@@ -182,7 +182,7 @@ impl Fixture {
     }
 
     fn next(&self) -> Event {
-        self.events.recv_timeout(PATIENCE).expect("an event")
+        self.events.recv_timeout(WAIT_TIMEOUT).expect("an event")
     }
 
     fn metric(&self, line: &str) {
@@ -212,7 +212,7 @@ impl Peer {
         self.socket.write_all(text.as_bytes()).unwrap();
     }
 
-    /// Everything up to and including `end`.
+    /// Reads up to and including `end`.
     fn until(&mut self, end: &str) -> String {
         loop {
             if let Some((before, rest)) = self.seen.split_once(end) {
@@ -222,13 +222,13 @@ impl Peer {
             }
             let mut buffer = [0; 4096];
             let read = self.socket.read(&mut buffer).unwrap();
-            assert!(read > 0, "the end came before {end}: {}", self.seen);
+            assert!(read > 0, "connection closed before {end}: {}", self.seen);
             let text = buffer.get(..read).unwrap();
             self.seen.push_str(std::str::from_utf8(text).unwrap());
         }
     }
 
-    /// Everything up to the end.
+    /// Reads until the connection closes.
     fn rest(mut self) -> String {
         let mut rest = Vec::new();
         self.socket.read_to_end(&mut rest).unwrap();
@@ -326,7 +326,7 @@ fn a_stanza_from_a_name_that_cannot_be_is_refused_alone_xep0114_s3() {
                 format!("<message from='{from}@{NAME}' to='romeo@example.com' id='{from}'/>")
             };
             let refused = message("two words") + &message("either/or");
-            // An answer is not answered.
+            // An error stanza gets no error reply.
             let answer = message("two words").replace("id=", "type='error' id=");
             peer.send(&(refused + &answer + &message("verona")));
             for id in ["two words", "either/or"] {
@@ -361,9 +361,9 @@ fn a_newer_connection_takes_the_place_of_the_older_and_misses_nothing() {
             let mut newer = fixture.connect();
             fixture.deliver(1).unwrap();
             assert!(newer.until("/>").contains("id='1'"));
-            let last_words = older.rest();
-            assert!(last_words.contains("<conflict"), "{last_words}");
-            assert!(!last_words.contains("id='1'"));
+            let last_output = older.rest();
+            assert!(last_output.contains("<conflict"), "{last_output}");
+            assert!(!last_output.contains("id='1'"));
             fixture.deliver(2).unwrap();
             assert!(newer.until("/>").contains("id='2'"));
             fixture.metric("rookery_component_replaced_total{component=\"irc.example.com\"} 1");
@@ -380,7 +380,7 @@ fn a_component_that_does_not_read_fills_its_queue_and_what_it_missed_is_returned
         },
         |fixture| {
             let peer = fixture.connect();
-            // More than the sockets take.
+            // Send more than the socket buffers hold.
             let body = Element::new("body", "jabber:client").with_text("x".repeat(1_000_000));
             let mut taken = 0;
             let why = loop {
@@ -458,8 +458,8 @@ fn who_is_connected_to_a_node_that_drains_goes_to_another_one_by_rfc6120_s4_9_3_
         |fixture| {
             let component = fixture.connect();
             fixture.components.set_draining(true);
-            let last_words = component.rest();
-            assert!(last_words.contains("<system-shutdown"), "{last_words}");
+            let last_output = component.rest();
+            assert!(last_output.contains("<system-shutdown"), "{last_output}");
             let refused = fixture.greet().0.rest();
             assert!(refused.contains("<system-shutdown"), "{refused}");
             fixture.components.set_draining(false);
@@ -472,8 +472,8 @@ fn who_is_connected_to_a_node_that_drains_goes_to_another_one_by_rfc6120_s4_9_3_
 fn the_end_of_the_node_is_told_by_rfc6120_s4_9_3_20() {
     let mut left = None;
     run(|_| {}, |fixture| left = Some(fixture.connect()));
-    let last_words = left.unwrap().rest();
-    assert!(last_words.contains("<system-shutdown"), "{last_words}");
+    let last_output = left.unwrap().rest();
+    assert!(last_output.contains("<system-shutdown"), "{last_output}");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Streams of components, as they must go (XEP-0114 §3; RFC 6120 §4).
+//! Tests of the component stream state machine (XEP-0114 §3; RFC 6120 §4).
 
 use std::time::{Duration, Instant};
 
@@ -13,9 +13,9 @@ const PLAYS: &str = "plays.shakespeare.lit";
 const ID: &str = "3BF96D32";
 
 #[derive(Debug)]
-struct Plays(Secret);
+struct TestComponent(Secret);
 
-impl SecretDirectory for Plays {
+impl SecretDirectory for TestComponent {
     fn secret(&self, component: &str) -> Option<Secret> {
         (component == PLAYS).then(|| self.0.clone())
     }
@@ -28,7 +28,7 @@ struct Peer {
 
 /// The effects of a stream that the tests check.
 #[derive(Debug, Default)]
-struct Answered {
+struct StreamOutput {
     sent: String,
     opened: Option<String>,
     stanzas: Vec<Stanza>,
@@ -43,7 +43,7 @@ impl Peer {
         reason = "any moment will do, and nothing waits"
     )]
     fn new() -> Self {
-        let directory = Arc::new(Plays(Secret::new("test")));
+        let directory = Arc::new(TestComponent(Secret::new("test")));
         let now = Instant::now();
         let config = Arc::new(Config::default());
         Self {
@@ -52,48 +52,48 @@ impl Peer {
         }
     }
 
-    /// A peer that has proved to be the component.
+    /// A peer that has completed the component handshake.
     fn open() -> Self {
         let mut peer = Self::new();
         peer.send(HEADER);
-        let answered = peer.send("<handshake>aaee83c26aeeafcbabeabfcbcd50df997e0a2a1e</handshake>");
-        assert_eq!(answered.opened.as_deref(), Some(PLAYS));
-        assert_eq!(answered.sent, "<handshake/>");
+        let output = peer.send("<handshake>aaee83c26aeeafcbabeabfcbcd50df997e0a2a1e</handshake>");
+        assert_eq!(output.opened.as_deref(), Some(PLAYS));
+        assert_eq!(output.sent, "<handshake/>");
         peer
     }
 
-    fn send(&mut self, text: &str) -> Answered {
+    fn send(&mut self, text: &str) -> StreamOutput {
         let mut effects = Vec::new();
         self.stream.receive(text.as_bytes(), self.now, &mut effects);
-        answered(effects)
+        collect_output(effects)
     }
 
-    fn wait(&mut self, seconds: u64) -> Answered {
+    fn wait(&mut self, seconds: u64) -> StreamOutput {
         self.now += Duration::from_secs(seconds);
         let mut effects = Vec::new();
         self.stream.tick(self.now, &mut effects);
-        answered(effects)
+        collect_output(effects)
     }
 }
 
-fn answered(effects: Vec<Effect>) -> Answered {
-    let mut answered = Answered::default();
+fn collect_output(effects: Vec<Effect>) -> StreamOutput {
+    let mut output = StreamOutput::default();
     for effect in effects {
         match effect {
             Effect::Send(bytes) => {
-                answered.sent.push_str(std::str::from_utf8(&bytes).unwrap());
+                output.sent.push_str(std::str::from_utf8(&bytes).unwrap());
             }
-            Effect::Opened(component) => answered.opened = Some(component),
-            Effect::Stanza(stanza) => answered.stanzas.push(stanza),
-            Effect::Fault(fault) => answered.faults.push(*fault),
-            Effect::Closing(ending) => answered.ending = Some(ending),
-            Effect::Disconnect => answered.disconnects = true,
+            Effect::Opened(component) => output.opened = Some(component),
+            Effect::Stanza(stanza) => output.stanzas.push(stanza),
+            Effect::Fault(fault) => output.faults.push(*fault),
+            Effect::Closing(ending) => output.ending = Some(ending),
+            Effect::Disconnect => output.disconnects = true,
         }
     }
-    answered
+    output
 }
 
-impl Answered {
+impl StreamOutput {
     fn condition(&self) -> Option<StreamCondition> {
         match &self.ending {
             Some(CloseReason::Error(error)) => Some(error.condition),
@@ -110,13 +110,13 @@ fn written(stanza: &Stanza) -> String {
 
 #[test]
 fn header_is_answered_with_the_name_of_the_component_and_an_id_by_s3() {
-    let answered = Peer::new().send(HEADER);
+    let output = Peer::new().send(HEADER);
     assert_eq!(
-        answered.sent,
+        output.sent,
         "<?xml version='1.0'?><stream:stream from='plays.shakespeare.lit' id='3BF96D32' \
          xmlns='jabber:component:accept' xmlns:stream='http://etherx.jabber.org/streams'>"
     );
-    assert_eq!(answered.ending, None);
+    assert_eq!(output.ending, None);
 }
 
 #[test]
@@ -128,9 +128,9 @@ fn unknown_component_gets_header_error_and_end_by_s3() {
         "to=''",
     ] {
         let header = HEADER.replace("to='Plays.shakespeare.lit'", to);
-        let answered = Peer::new().send(&header);
-        assert_eq!(answered.condition(), Some(StreamCondition::HostUnknown));
-        let (head, error) = answered.sent.split_once("<stream:error>").unwrap();
+        let output = Peer::new().send(&header);
+        assert_eq!(output.condition(), Some(StreamCondition::HostUnknown));
+        let (head, error) = output.sent.split_once("<stream:error>").unwrap();
         assert!(head.starts_with("<?xml version='1.0'?><stream:stream id='"));
         assert!(
             error.ends_with("</stream:error></stream:stream>"),
@@ -143,15 +143,15 @@ fn unknown_component_gets_header_error_and_end_by_s3() {
 fn other_namespaces_are_invalid_by_s3() {
     for other in ["jabber:client", "jabber:component:connect", ""] {
         let header = HEADER.replace("jabber:component:accept", other);
-        let answered = Peer::new().send(&header);
+        let output = Peer::new().send(&header);
         assert_eq!(
-            answered.condition(),
+            output.condition(),
             Some(StreamCondition::InvalidNamespace)
         );
     }
-    let answered = Peer::new().send(&HEADER.replace("http://etherx.jabber.org/streams", "x"));
+    let output = Peer::new().send(&HEADER.replace("http://etherx.jabber.org/streams", "x"));
     assert_eq!(
-        answered.condition(),
+        output.condition(),
         Some(StreamCondition::InvalidNamespace)
     );
 }
@@ -167,9 +167,9 @@ fn wrong_proof_is_not_authorized_by_s3() {
     ] {
         let mut peer = Peer::new();
         peer.send(HEADER);
-        let answered = peer.send(wrong);
-        assert_eq!(answered.condition(), Some(StreamCondition::NotAuthorized));
-        assert_eq!(answered.opened, None);
+        let output = peer.send(wrong);
+        assert_eq!(output.condition(), Some(StreamCondition::NotAuthorized));
+        assert_eq!(output.opened, None);
         let after = peer.send("<handshake>aaee83c26aeeafcbabeabfcbcd50df997e0a2a1e</handshake>");
         assert_eq!(after.opened, None, "the stream is over");
     }
@@ -178,11 +178,11 @@ fn wrong_proof_is_not_authorized_by_s3() {
 #[test]
 fn stanzas_become_those_of_clients_without_being_rewritten() {
     let mut peer = Peer::open();
-    let answered = peer.send(
+    let output = peer.send(
         "<message from='romeo@plays.shakespeare.lit/orchard' to='juliet@capulet.lit' type='chat'>\
          <body>I dreamt</body><x xmlns='y'/></message>",
     );
-    let [stanza] = &answered.stanzas[..] else {
+    let [stanza] = &output.stanzas[..] else {
         panic!("one stanza")
     };
     assert!(stanza.has("body", ns::CLIENT) && stanza.has("x", "y"));
@@ -197,9 +197,9 @@ fn stanzas_that_name_their_namespace_mean_the_same() {
         "<message from='plays.shakespeare.lit' to='a@b'><body xmlns='jabber:component:accept'>1</body></message>",
         "<message xmlns='jabber:client' from='plays.shakespeare.lit' to='a@b'><body>1</body></message>",
     ] {
-        let answered = peer.send(stanza);
+        let output = peer.send(stanza);
         assert_eq!(
-            written(&answered.stanzas[0]),
+            written(&output.stanzas[0]),
             "<message from='plays.shakespeare.lit' to='a@b'><body>1</body></message>"
         );
     }
@@ -212,9 +212,9 @@ fn prefixes_of_the_header_are_declared_where_they_are_used() {
     peer.send("<handshake>aaee83c26aeeafcbabeabfcbcd50df997e0a2a1e</handshake>");
     let message =
         "<message from='plays.shakespeare.lit' to='a@b'><c:body>1</c:body><q:x/></message>";
-    let answered = peer.send(message);
-    assert!(answered.stanzas[0].has("body", ns::CLIENT), "{answered:?}");
-    assert!(answered.stanzas[0].has("x", "y"));
+    let output = peer.send(message);
+    assert!(output.stanzas[0].has("body", ns::CLIENT), "{output:?}");
+    assert!(output.stanzas[0].has("x", "y"));
 }
 
 #[test]
@@ -232,9 +232,9 @@ fn sender_is_of_the_domain_of_the_component_by_s3() {
         ),
         ("", StreamCondition::ImproperAddressing),
     ] {
-        let answered = Peer::open().send(&format!("<message {from} to='a@b'/>"));
-        assert_eq!(answered.condition(), Some(condition), "{from}");
-        assert!(answered.stanzas.is_empty());
+        let output = Peer::open().send(&format!("<message {from} to='a@b'/>"));
+        assert_eq!(output.condition(), Some(condition), "{from}");
+        assert!(output.stanzas.is_empty());
     }
 }
 
@@ -262,10 +262,10 @@ fn no_name_of_another_network_ends_the_stream_s3() {
             format!("<presence from='{from}' to='a@b' xmlns='jabber:component:accept' id='1'/>"),
             format!("<iq from='{from}' to='a@b' type='get' id='1'><x xmlns='y'/></iq>"),
         ] {
-            let answered = peer.send(&stanza);
-            assert_eq!(answered.ending, None, "{stanza}");
-            assert!(answered.stanzas.is_empty(), "{stanza}");
-            let [fault] = &answered.faults[..] else {
+            let output = peer.send(&stanza);
+            assert_eq!(output.ending, None, "{stanza}");
+            assert!(output.stanzas.is_empty(), "{stanza}");
+            let [fault] = &output.faults[..] else {
                 panic!("{stanza}")
             };
             assert_eq!(fault.error.condition, Condition::JidMalformed);
@@ -281,9 +281,9 @@ fn no_name_of_another_network_ends_the_stream_s3() {
 
 #[test]
 fn recipient_is_there_by_s3() {
-    let answered = Peer::open().send("<message from='plays.shakespeare.lit'/>");
+    let output = Peer::open().send("<message from='plays.shakespeare.lit'/>");
     assert_eq!(
-        answered.condition(),
+        output.condition(),
         Some(StreamCondition::ImproperAddressing)
     );
 }
@@ -291,26 +291,26 @@ fn recipient_is_there_by_s3() {
 #[test]
 fn faulty_stanza_is_answered_and_the_stream_goes_on() {
     let mut peer = Peer::open();
-    let answered = peer.send("<iq from='plays.shakespeare.lit' to='a@b' type='what' id='1'/>");
-    assert_eq!(answered.faults.len(), 1);
-    let answered = peer.send("<message from='plays.shakespeare.lit' to='@'/>");
-    assert_eq!(answered.faults.len(), 1);
+    let output = peer.send("<iq from='plays.shakespeare.lit' to='a@b' type='what' id='1'/>");
+    assert_eq!(output.faults.len(), 1);
+    let output = peer.send("<message from='plays.shakespeare.lit' to='@'/>");
+    assert_eq!(output.faults.len(), 1);
     assert_eq!(
         peer.send("<presence from='plays.shakespeare.lit' to='a@b'/>")
             .stanzas
             .len(),
         1
     );
-    let answered = peer.send("<iq from='montague.lit' to='@' type='get' id='1'/>");
-    assert_eq!(answered.condition(), Some(StreamCondition::InvalidFrom));
+    let output = peer.send("<iq from='montague.lit' to='@' type='get' id='1'/>");
+    assert_eq!(output.condition(), Some(StreamCondition::InvalidFrom));
 }
 
 #[test]
 fn other_elements_are_unsupported_by_rfc6120_s4_9_3_24() {
     for other in ["<handshake/>", "<route/>", "<x xmlns='y'/>"] {
-        let answered = Peer::open().send(other);
+        let output = Peer::open().send(other);
         assert_eq!(
-            answered.condition(),
+            output.condition(),
             Some(StreamCondition::UnsupportedStanzaType)
         );
     }
@@ -318,17 +318,17 @@ fn other_elements_are_unsupported_by_rfc6120_s4_9_3_24() {
 
 #[test]
 fn both_sides_end_a_stream_by_rfc6120_s4_4() {
-    let answered = Peer::open().send("</stream:stream>");
-    assert_eq!(answered.ending, Some(CloseReason::ByPeer));
-    assert_eq!(answered.sent, "</stream:stream>");
-    assert!(answered.disconnects);
+    let output = Peer::open().send("</stream:stream>");
+    assert_eq!(output.ending, Some(CloseReason::ByPeer));
+    assert_eq!(output.sent, "</stream:stream>");
+    assert!(output.disconnects);
 
     let error =
         "<stream:error><conflict xmlns='urn:ietf:params:xml:ns:xmpp-streams'/></stream:error>";
     let mut peer = Peer::open();
-    let answered = peer.send(error);
-    assert_eq!(answered.ending, Some(CloseReason::ByPeer));
-    assert!(!answered.disconnects);
+    let output = peer.send(error);
+    assert_eq!(output.ending, Some(CloseReason::ByPeer));
+    assert!(!output.disconnects);
     assert!(peer.send("</stream:stream>").disconnects);
 }
 
@@ -345,8 +345,8 @@ fn whoever_proves_nothing_has_little_time_and_few_bytes_by_rfc6120_s13_12() {
 
     let mut peer = Peer::new();
     peer.send(HEADER);
-    let answered = peer.send(&" ".repeat(70_000));
-    assert_eq!(answered.condition(), Some(StreamCondition::PolicyViolation));
+    let output = peer.send(&" ".repeat(70_000));
+    assert_eq!(output.condition(), Some(StreamCondition::PolicyViolation));
     let mut peer = Peer::new();
     let large = format!("{HEADER}<handshake>{}", "a".repeat(20_000));
     assert_eq!(
@@ -377,16 +377,16 @@ fn many_stanzas_at_once_are_taken_in_turns() {
 
 #[test]
 fn xml_that_is_refused_has_its_condition_by_rfc6120_s11() {
-    let answered = Peer::open().send("<!-- -->");
-    assert_eq!(answered.condition(), Some(StreamCondition::RestrictedXml));
-    let answered = Peer::new().send("<a><b></a>");
+    let output = Peer::open().send("<!-- -->");
+    assert_eq!(output.condition(), Some(StreamCondition::RestrictedXml));
+    let output = Peer::new().send("<a><b></a>");
     assert_eq!(
-        answered.condition(),
+        output.condition(),
         Some(StreamCondition::InvalidNamespace)
     );
 }
 
-/// Pieces that streams of components are made of, and of which they are not.
+/// Generates input from valid and invalid fragments of a component stream.
 fn pieces() -> impl Strategy<Value = Vec<u8>> {
     let texts = [
         "<message from='a@plays.shakespeare.lit' to='b@example.com'><body>x</body></message>",
@@ -414,7 +414,7 @@ fn pieces() -> impl Strategy<Value = Vec<u8>> {
 }
 
 /// The result of feeding the bytes in chunks of at most this size.
-fn heard(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, String, bool, bool) {
+fn feed_in_chunks(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, String, bool, bool) {
     let mut effects = Vec::new();
     for part in bytes.chunks(part.max(1)) {
         peer.stream.receive(part, peer.now, &mut effects);
@@ -422,7 +422,7 @@ fn heard(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, String, boo
             peer.stream.receive(&[], peer.now, &mut effects);
         }
     }
-    let all = answered(effects);
+    let all = collect_output(effects);
     let stanzas = all.stanzas.iter().map(written).collect();
     (stanzas, all.sent, all.opened.is_some(), all.disconnects)
 }
@@ -430,8 +430,8 @@ fn heard(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, String, boo
 proptest! {
     #[test]
     fn what_a_component_says_means_the_same_however_it_is_cut(bytes in pieces(), part in 1_usize..40) {
-        let whole = heard(Peer::open(), &bytes, bytes.len());
-        prop_assert_eq!(&whole, &heard(Peer::open(), &bytes, part));
+        let whole = feed_in_chunks(Peer::open(), &bytes, bytes.len());
+        prop_assert_eq!(&whole, &feed_in_chunks(Peer::open(), &bytes, part));
         for stanza in &whole.0 {
             let read = Stanza::parse_again(stanza.clone().into()).unwrap();
             let from = read.from.unwrap();
@@ -445,7 +445,7 @@ proptest! {
         let mut peer = Peer::new();
         peer.send(HEADER);
         for peer in [Peer::new(), peer] {
-            let (stanzas, _, opened, _) = heard(peer, &bytes, part);
+            let (stanzas, _, opened, _) = feed_in_chunks(peer, &bytes, part);
             prop_assert!(stanzas.is_empty() && !opened);
         }
     }
