@@ -155,7 +155,7 @@ mod tests {
         let health = health();
         assert!(!started(&health).is_ok);
         health.enter(State::Joining);
-        assert!(started(&health).is_ok, "others may be away for long");
+        assert!(started(&health).is_ok, "peers may stay down for a long time");
         assert!(!ready(&health, false).is_ok);
         health.enter(State::Serving);
         assert!(started(&health).is_ok);

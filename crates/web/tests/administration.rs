@@ -1,4 +1,4 @@
-//! Administration over real sockets: by the server's own user, and by others with tokens.
+//! Tests of the admin API over real sockets: the Unix socket of the server's user, and TCP with bearer tokens.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -34,10 +34,10 @@ use tokio::sync::mpsc;
 
 /// Records the accounts whose sessions were ended.
 #[derive(Debug)]
-struct Ended(mpsc::Sender<BareJid>);
+struct EndedSessions(mpsc::Sender<BareJid>);
 
 #[async_trait]
-impl Sessions for Ended {
+impl Sessions for EndedSessions {
     async fn end(&self, account: &BareJid) {
         self.0.send(account.clone()).await.unwrap();
     }
@@ -49,10 +49,10 @@ impl Sessions for Ended {
 
 /// A fake three-node cluster that records the commands it receives.
 #[derive(Debug)]
-struct Told(mpsc::Sender<String>);
+struct FakeNodes(mpsc::Sender<String>);
 
 #[async_trait]
-impl Nodes for Told {
+impl Nodes for FakeNodes {
     async fn look(&self) -> Cluster {
         let node = |id| rookery_admin::cluster::Node {
             id,
@@ -96,7 +96,7 @@ impl Nodes for Told {
     }
 }
 
-impl Told {
+impl FakeNodes {
     async fn note(&self, what: &str, node: u64) -> Result<(), String> {
         self.0.send(format!("{what} {node}")).await.unwrap();
         Ok(())
@@ -109,9 +109,9 @@ struct Node {
     store: Arc<MemoryStore>,
     registry: Registry,
     ended: mpsc::Receiver<BareJid>,
-    told: mpsc::Receiver<String>,
+    commands: mpsc::Receiver<String>,
     ops: Ops,
-    /// For each role.
+    /// Bearer tokens for the roles read, operate and admin.
     tokens: [String; 3],
 }
 
@@ -120,8 +120,8 @@ impl Node {
         let runtime = Runtime::new().unwrap();
         let (registry, store) = (Registry::new(), Arc::new(MemoryStore::new()));
         let (ended_sender, ended) = mpsc::channel(8);
-        let (told_sender, told) = mpsc::channel(8);
-        let sessions: Arc<dyn Sessions> = Arc::new(Ended(ended_sender));
+        let (command_sender, commands) = mpsc::channel(8);
+        let sessions: Arc<dyn Sessions> = Arc::new(EndedSessions(ended_sender));
         let operations = operations(&runtime, &store, &registry, sessions);
         let roles = [Role::Read, Role::Operate, Role::Admin];
         let made = roles.map(|role| (role, new_token().unwrap()));
@@ -136,7 +136,7 @@ impl Node {
         let scope = |name| TaskScope::new(name, runtime.handle().clone(), 4);
         let administration =
             Administration::new(Tokens::new(&known).unwrap(), scope("admin"), &registry);
-        administration.open(operations.in_cluster(Arc::new(Told(told_sender))));
+        administration.open(operations.in_cluster(Arc::new(FakeNodes(command_sender))));
         let clock = Clock::system();
         let sources = Sources {
             registry: registry.clone(),
@@ -156,7 +156,7 @@ impl Node {
             store,
             registry,
             ended,
-            told,
+            commands,
             ops,
             tokens: made.map(|(_, (token, _))| token),
         }
@@ -362,7 +362,7 @@ fn a_token_is_good_for_what_its_role_may_do() {
     let add = r#"{"jid":"a@example.org","password":"correct horse"}"#;
     assert_eq!(node.ask(Some(&operate), "POST", "add_user", add).0, 403);
     assert_eq!(node.ask(Some(&admin), "POST", "add_user", add).0, 200);
-    assert_eq!(node.told.blocking_recv().unwrap(), "drain 2");
+    assert_eq!(node.commands.blocking_recv().unwrap(), "drain 2");
 }
 
 #[test]
@@ -411,7 +411,7 @@ fn a_node_leaves_for_good_when_that_is_confirmed_and_hands_leadership_over_first
         client.request(&request).unwrap()
     };
     let Response::Unconfirmed { consequence } = remove(3, false) else {
-        panic!("it was not asked whether that is meant")
+        panic!("expected a request for confirmation")
     };
     assert!(
         consequence.contains("leaves the cluster for good"),
@@ -419,6 +419,6 @@ fn a_node_leaves_for_good_when_that_is_confirmed_and_hands_leadership_over_first
     );
     assert!(refused(remove(2, true)).contains("drain it first"));
     assert_eq!(remove(3, true), Response::Done);
-    assert_eq!(node.told.blocking_recv().unwrap(), "lead 2");
-    assert_eq!(node.told.blocking_recv().unwrap(), "remove 3");
+    assert_eq!(node.commands.blocking_recv().unwrap(), "lead 2");
+    assert_eq!(node.commands.blocking_recv().unwrap(), "remove 3");
 }

@@ -1,4 +1,4 @@
-//! The listener for operators, over real sockets.
+//! Tests of the operations listener (metrics and probes) over real sockets.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,

@@ -108,7 +108,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// The seconds after which a connection is closed whose client behaves like this and then falls silent.
+    /// Runs `client`, then stays idle. Returns the seconds from the start until the connection times out.
     async fn lifetime(client: impl AsyncFnOnce(&Activity)) -> u64 {
         let activity = Activity::new(admission(40).address([192, 0, 2, 1].into(), false));
         let start = Instant::now();

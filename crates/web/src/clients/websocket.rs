@@ -225,7 +225,7 @@ mod tests {
     }
 
     /// Decodes the frames that the client receives.
-    fn heard(mut bytes: BytesMut) -> Vec<Frame> {
+    fn decode_frames(mut bytes: BytesMut) -> Vec<Frame> {
         let mut client = Codec::new().client_mode();
         std::iter::from_fn(|| client.decode(&mut bytes).unwrap()).collect()
     }
@@ -241,28 +241,28 @@ mod tests {
     /// Feeds these messages in. Returns the stream, the replies, and whether the connection stays open.
     fn receive(socket: &mut WebSocket, bytes: &[u8]) -> (String, Vec<Frame>, bool) {
         let (mut stream, mut answer) = (BytesMut::new(), BytesMut::new());
-        let goes_on = socket.receive(bytes, &mut stream, &mut answer);
+        let is_open = socket.receive(bytes, &mut stream, &mut answer);
         let stream = String::from_utf8(stream.to_vec()).unwrap();
-        (stream, heard(answer), goes_on)
+        (stream, decode_frames(answer), is_open)
     }
 
     #[test]
     fn each_message_is_an_element_of_the_stream_rfc7395_s3_3() {
         let mut socket = WebSocket::new(1000, BytesMut::new());
-        let said = [
+        let sent = [
             Out::Text(OPEN.into()),
             Out::Text("<a/>".into()),
             Out::Ping(Bytes::from_static(b"x")),
             Out::Continuation(Item::FirstText(Bytes::from_static(b"<b"))),
             Out::Continuation(Item::Last(Bytes::from_static(b"/>"))),
         ];
-        let bytes = frames(said);
+        let bytes = frames(sent);
         let (first, rest) = bytes.split_at(7);
         assert_eq!(receive(&mut socket, first).0, "");
-        let (stream, answers, goes_on) = receive(&mut socket, rest);
+        let (stream, answers, is_open) = receive(&mut socket, rest);
         assert!(stream.starts_with("<stream:stream") && stream.ends_with("><a/><b/>"));
         assert_eq!(answers, [Frame::Pong(Bytes::from_static(b"x"))]);
-        assert!(goes_on);
+        assert!(is_open);
     }
 
     #[test]
@@ -285,7 +285,7 @@ mod tests {
             Frame::Ping(Bytes::new()),
             closed(CloseCode::Normal),
         ];
-        assert_eq!(heard(out), expected);
+        assert_eq!(decode_frames(out), expected);
     }
 
     #[test]
@@ -294,8 +294,8 @@ mod tests {
         let half = Bytes::from("x".repeat(60));
         let of = |messages: Vec<Out>| {
             let mut socket = WebSocket::new(100, frames(messages));
-            let (_, answers, goes_on) = receive(&mut socket, b"");
-            assert!(!goes_on);
+            let (_, answers, is_open) = receive(&mut socket, b"");
+            assert!(!is_open);
             answers
         };
         assert_eq!(of(vec![Out::Text(long.into())]), [closed(CloseCode::Size)]);
@@ -307,9 +307,9 @@ mod tests {
         let endless = frames([Out::Text("x".repeat(1000).into())]);
         let mut socket = WebSocket::new(100, BytesMut::new());
         assert!(receive(&mut socket, &endless[..100]).2);
-        let (_, answers, goes_on) = receive(&mut socket, &endless[100..200]);
+        let (_, answers, is_open) = receive(&mut socket, &endless[100..200]);
         assert_eq!(
-            (&*answers, goes_on),
+            (&*answers, is_open),
             (&[closed(CloseCode::Size)][..], false)
         );
         let binary = vec![Out::Binary(Bytes::from_static(b"x"))];
@@ -317,9 +317,9 @@ mod tests {
         let away = vec![Out::Close(Some(CloseCode::Away.into()))];
         assert_eq!(of(away), [closed(CloseCode::Away)]);
         let mut socket = WebSocket::new(100, BytesMut::from(&b"\x81\x01x"[..]));
-        let (_, answers, goes_on) = receive(&mut socket, b"");
+        let (_, answers, is_open) = receive(&mut socket, b"");
         assert_eq!(
-            (&*answers, goes_on),
+            (&*answers, is_open),
             (&[closed(CloseCode::Protocol)][..], false)
         );
     }

@@ -1,4 +1,4 @@
-//! Sessions of BOSH, request by request.
+//! Tests of the BOSH session state machine (XEP-0124, XEP-0206).
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ fn body(attributes: &str, payload: &str) -> Element {
 }
 
 /// Renders effects as text.
-fn told(effects: &[Effect]) -> Vec<String> {
+fn render(effects: &[Effect]) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
     let effects = effects.iter().map(|effect| match effect {
         Effect::Write(bytes) => format!("write {}", text(bytes)),
@@ -35,32 +35,32 @@ fn told(effects: &[Effect]) -> Vec<String> {
     effects.collect()
 }
 
-struct Stage {
+struct TestSession {
     session: Session,
     now: Instant,
 }
 
-impl Stage {
-    /// A session whose client has got the features.
-    fn set(attributes: &str) -> Self {
+impl TestSession {
+    /// Starts a session and sends the stream features to its client.
+    fn start(attributes: &str) -> Self {
         let now = Instant::now();
         let first = body(&format!("rid='10' to='a.example' {attributes}"), "");
         let (session, _) = Session::begin("s1", &first, now).unwrap();
-        let mut stage = Self { session, now };
-        let greeting = stage.hears("<stream:features/>");
+        let mut test = Self { session, now };
+        let greeting = test.server_sends("<stream:features/>");
         assert!(greeting[0].starts_with("10 <body "), "{greeting:?}");
         assert!(greeting[0].contains(" sid='s1'"), "{greeting:?}");
-        stage
+        test
     }
 
-    fn asks(&mut self, rid: u64, attributes: &str, payload: &str) -> Vec<String> {
+    fn request(&mut self, rid: u64, attributes: &str, payload: &str) -> Vec<String> {
         let request = body(&format!("sid='s1' rid='{rid}' {attributes}"), payload);
         let mut effects = Vec::new();
         self.session.request(request, self.now, &mut effects);
-        told(&effects)
+        render(&effects)
     }
 
-    fn hears(&mut self, element: &str) -> Vec<String> {
+    fn server_sends(&mut self, element: &str) -> Vec<String> {
         self.session
             .push_frame(OutputFrame::Element(element.as_bytes().to_vec()));
         self.flush()
@@ -69,27 +69,27 @@ impl Stage {
     fn flush(&mut self) -> Vec<String> {
         let mut effects = Vec::new();
         self.session.flush(self.now, &mut effects);
-        told(&effects)
+        render(&effects)
     }
 
-    fn passes(&mut self, time: Duration) -> Vec<String> {
+    fn advance(&mut self, time: Duration) -> Vec<String> {
         self.now += time;
         let mut effects = Vec::new();
         self.session.tick(self.now, &mut effects);
-        told(&effects)
+        render(&effects)
     }
 }
 
 #[test]
 fn payloads_are_passed_on_in_the_order_of_their_requests_s14_2() {
-    let mut stage = Stage::set("");
+    let mut test = TestSession::start("");
     assert!(
-        stage
-            .asks(12, "", "<presence xmlns='jabber:client'/>")
+        test
+            .request(12, "", "<presence xmlns='jabber:client'/>")
             .is_empty()
     );
     assert_eq!(
-        stage.asks(11, "", "<message/>"),
+        test.request(11, "", "<message/>"),
         [
             "write <message/>",
             "write <presence/>",
@@ -100,28 +100,28 @@ fn payloads_are_passed_on_in_the_order_of_their_requests_s14_2() {
 
 #[test]
 fn a_request_waits_until_there_is_something_or_its_time_is_over_s8() {
-    let mut stage = Stage::set("wait='20'");
-    assert!(stage.asks(11, "", "").is_empty());
-    assert!(stage.passes(19 * SECOND).is_empty());
+    let mut test = TestSession::start("wait='20'");
+    assert!(test.request(11, "", "").is_empty());
+    assert!(test.advance(19 * SECOND).is_empty());
     assert_eq!(
-        stage.hears("<a/>"),
+        test.server_sends("<a/>"),
         ["11 <body xmlns='http://jabber.org/protocol/httpbind'><a/></body>"]
     );
-    stage.asks(12, "", "");
+    test.request(12, "", "");
     assert_eq!(
-        stage.passes(20 * SECOND),
+        test.advance(20 * SECOND),
         ["12 <body xmlns='http://jabber.org/protocol/httpbind'/>"]
     );
 }
 
 #[test]
 fn an_answer_that_was_lost_is_given_again_s14_3() {
-    let mut stage = Stage::set("");
-    stage.asks(11, "", "");
-    let answer = stage.hears("<a/>");
-    assert_eq!(stage.asks(11, "", ""), answer);
+    let mut test = TestSession::start("");
+    test.request(11, "", "");
+    let answer = test.server_sends("<a/>");
+    assert_eq!(test.request(11, "", ""), answer);
     assert_eq!(
-        stage.asks(5, "", ""),
+        test.request(5, "", ""),
         [
             "5 <body xmlns='http://jabber.org/protocol/httpbind' type='terminate' condition='item-not-found'/>",
             "end"
@@ -131,8 +131,8 @@ fn an_answer_that_was_lost_is_given_again_s14_3() {
 
 #[test]
 fn a_number_beyond_the_window_ends_the_session_s14_2() {
-    let mut stage = Stage::set("");
-    let ended = stage.asks(14, "", "");
+    let mut test = TestSession::start("");
+    let ended = test.request(14, "", "");
     assert!(ended[0].contains("condition='item-not-found'"), "{ended:?}");
 }
 
@@ -141,36 +141,36 @@ fn a_client_that_polls_gets_what_has_come_meanwhile_s12() {
     let now = Instant::now();
     let first = body("rid='10' to='a.example' hold='0'", "");
     let (session, begun) = Session::begin("s1", &first, now).unwrap();
-    assert!(told(&begun).iter().any(|it| it.starts_with("10 <body ")));
-    let mut stage = Stage { session, now };
-    assert!(stage.session.is_listening());
-    assert!(stage.hears("<a/>").is_empty());
+    assert!(render(&begun).iter().any(|it| it.starts_with("10 <body ")));
+    let mut test = TestSession { session, now };
+    assert!(test.session.is_listening());
+    assert!(test.server_sends("<a/>").is_empty());
     assert_eq!(
-        stage.asks(11, "", ""),
+        test.request(11, "", ""),
         ["11 <body xmlns='http://jabber.org/protocol/httpbind'><a/></body>"]
     );
 }
 
 #[test]
 fn whoever_is_silent_for_too_long_is_gone_unless_he_has_said_so_s10() {
-    let mut stage = Stage::set("");
-    assert!(stage.passes(29 * SECOND).is_empty());
-    assert_eq!(stage.passes(SECOND), ["end"]);
-    let mut stage = Stage::set("");
+    let mut test = TestSession::start("");
+    assert!(test.advance(29 * SECOND).is_empty());
+    assert_eq!(test.advance(SECOND), ["end"]);
+    let mut test = TestSession::start("");
     assert_eq!(
-        stage.asks(11, "pause='120'", ""),
+        test.request(11, "pause='120'", ""),
         ["11 <body xmlns='http://jabber.org/protocol/httpbind'/>"]
     );
-    assert!(stage.passes(119 * SECOND).is_empty());
-    assert_eq!(stage.passes(SECOND), ["end"]);
+    assert!(test.advance(119 * SECOND).is_empty());
+    assert_eq!(test.advance(SECOND), ["end"]);
 }
 
 #[test]
 fn a_client_ends_its_session_with_its_last_words_s13() {
-    let mut stage = Stage::set("");
+    let mut test = TestSession::start("");
     let last = "<presence type='unavailable' xmlns='jabber:client'/>";
     assert_eq!(
-        stage.asks(11, "type='terminate'", last),
+        test.request(11, "type='terminate'", last),
         [
             "write <presence type='unavailable'/></stream:stream>",
             "11 <body xmlns='http://jabber.org/protocol/httpbind' type='terminate'/>",
@@ -181,13 +181,13 @@ fn a_client_ends_its_session_with_its_last_words_s13() {
 
 #[test]
 fn the_error_of_a_stream_ends_the_session_xep_0206() {
-    let mut stage = Stage::set("");
-    stage
+    let mut test = TestSession::start("");
+    test
         .session
         .push_frame(OutputFrame::Element(b"<stream:error/>".to_vec()));
-    stage.session.push_frame(OutputFrame::End);
-    assert!(stage.flush().is_empty());
-    let ended = stage.asks(11, "", "");
+    test.session.push_frame(OutputFrame::End);
+    assert!(test.flush().is_empty());
+    let ended = test.request(11, "", "");
     assert_eq!(
         ended,
         [
@@ -199,12 +199,12 @@ fn the_error_of_a_stream_ends_the_session_xep_0206() {
 
 #[test]
 fn a_stream_is_restarted_without_what_comes_along_xep_0206() {
-    let mut stage = Stage::set("");
+    let mut test = TestSession::start("");
     let restart = "xmpp:restart='true' to='a.example' xmlns:xmpp='urn:xmpp:xbosh'";
-    let told = stage.asks(11, restart, "<message/>");
-    assert_eq!(told.len(), 2, "{told:?}");
-    assert_eq!(told[0], "restart");
-    assert!(told[1].starts_with("write <stream:stream "), "{told:?}");
+    let output = test.request(11, restart, "<message/>");
+    assert_eq!(output.len(), 2, "{output:?}");
+    assert_eq!(output[0], "restart");
+    assert!(output[1].starts_with("write <stream:stream "), "{output:?}");
 }
 
 #[test]
@@ -212,10 +212,10 @@ fn nobody_else_continues_a_session_with_keys_s15_4() {
     let hash = |key: &str| HEXLOWER.encode(&Sha1::digest(key.as_bytes()));
     let first = hash("seed");
     let [second, third] = [hash(&first), hash(&hash(&first))];
-    let mut stage = Stage::set(&format!("newkey='{third}'"));
-    let told = stage.asks(11, &format!("key='{second}'"), "<message/>");
-    assert_eq!(told, ["write <message/>"]);
-    let ended = stage.asks(12, &format!("key='{second}'"), "<message/>");
+    let mut test = TestSession::start(&format!("newkey='{third}'"));
+    let output = test.request(11, &format!("key='{second}'"), "<message/>");
+    assert_eq!(output, ["write <message/>"]);
+    let ended = test.request(12, &format!("key='{second}'"), "<message/>");
     assert!(ended[0].contains("condition='item-not-found'"), "{ended:?}");
 }
 
@@ -228,16 +228,16 @@ fn a_first_request_without_a_number_is_none_s14_1() {
 
 #[test]
 fn stanzas_wait_for_the_next_request_after_the_client_closed_one_s14_3() {
-    let mut stage = Stage::set("");
-    stage.asks(11, "", "");
-    stage.session.abandon_oldest(stage.now, &mut Vec::new());
-    assert!(stage.hears("<a/>").is_empty());
+    let mut test = TestSession::start("");
+    test.request(11, "", "");
+    test.session.abandon_oldest(test.now, &mut Vec::new());
+    assert!(test.server_sends("<a/>").is_empty());
     assert_eq!(
-        stage.asks(11, "", ""),
+        test.request(11, "", ""),
         ["11 <body xmlns='http://jabber.org/protocol/httpbind'/>"]
     );
     assert_eq!(
-        stage.asks(12, "", ""),
+        test.request(12, "", ""),
         ["12 <body xmlns='http://jabber.org/protocol/httpbind'><a/></body>"]
     );
 }
