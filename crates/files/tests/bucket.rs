@@ -1,7 +1,7 @@
-//! Files in a bucket, as in a directory: against a server that speaks S3, with a folder as the bucket.
+//! Tests of the file store with a local directory, and with an S3 bucket on an in-process server.
 
 #![cfg(test)]
-#![expect(clippy::disallowed_methods, reason = "what a test starts ends with it")]
+#![expect(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -31,13 +31,13 @@ const MIB: usize = 1 << 20;
 
 /// The S3 operations that a service has received, and those that it refuses.
 #[derive(Clone, Default)]
-struct Operations {
+struct S3Operations {
     received: Arc<Mutex<Vec<String>>>,
     refused: Arc<Mutex<Vec<&'static str>>>,
 }
 
 #[async_trait::async_trait]
-impl S3Access for Operations {
+impl S3Access for S3Operations {
     async fn check(&self, request: &mut S3AccessContext<'_>) -> s3s::S3Result<()> {
         let name = request.s3_op().name();
         self.received.lock().push(name.to_owned());
@@ -52,8 +52,8 @@ impl S3Access for Operations {
     }
 }
 
-/// A service with one bucket, `chat`.
-async fn service(folder: &Path, operations: &Operations) -> SocketAddr {
+/// Starts an S3 service with one bucket, `chat`.
+async fn service(folder: &Path, operations: &S3Operations) -> SocketAddr {
     std::fs::create_dir(folder.join("chat")).unwrap();
     let mut builder = S3ServiceBuilder::new(s3s_fs::FileSystem::new(folder).unwrap());
     builder.set_auth(SimpleAuth::from_single("key", "secret"));
@@ -88,7 +88,7 @@ fn romeo() -> BareJid {
     BareJid::parse("romeo@a.example").unwrap()
 }
 
-/// What the address of a slot says.
+/// Extracts the token and the signed claims from a slot's PUT URL.
 fn claims(put: &str) -> (String, Claims) {
     let (path, query) = put.split_once('?').unwrap();
     let token = path.rsplit('/').nth(1).unwrap().to_owned();
@@ -112,20 +112,20 @@ fn pieces(size: usize) -> impl Stream<Item = Result<Bytes, Infallible>> + Unpin 
 }
 
 async fn slot(files: &Files, size: usize) -> Result<(String, Claims), SlotError> {
-    let wish = SlotRequest {
+    let request = SlotRequest {
         name: "a.png".to_owned(),
         size: size as u64,
         content_type: None,
         expires: None,
     };
-    let slot = files.slot(&romeo(), BASE, wish).await?;
+    let slot = files.slot(&romeo(), BASE, request).await?;
     Ok(claims(&slot.put))
 }
 
-/// Everything that is promised of files, wherever they are.
-async fn keeps_files(files: &Files) {
+/// Checks the behaviour that every storage backend must have.
+async fn check_backend(files: &Files) {
     const SIZE: usize = 12 * MIB + 5;
-    let (token, said) = slot(files, SIZE).await.unwrap();
+    let (token, signed) = slot(files, SIZE).await.unwrap();
     assert!(
         files
             .find(&token, ByteRange::Whole)
@@ -133,7 +133,7 @@ async fn keeps_files(files: &Files) {
             .unwrap()
             .is_none()
     );
-    let broken = files.receive(&token, &said, pieces(SIZE - 1)).await;
+    let broken = files.receive(&token, &signed, pieces(SIZE - 1)).await;
     assert!(matches!(broken, Err(PutError::Length)), "{broken:?}");
     assert!(
         files
@@ -143,13 +143,13 @@ async fn keeps_files(files: &Files) {
             .is_none()
     );
 
-    files.receive(&token, &said, pieces(SIZE)).await.unwrap();
-    let again = files.receive(&token, &said, pieces(SIZE)).await;
+    files.receive(&token, &signed, pieces(SIZE)).await.unwrap();
+    let again = files.receive(&token, &signed, pieces(SIZE)).await;
     assert!(matches!(again, Err(PutError::Exists)), "{again:?}");
     let found = files.find(&token, ByteRange::Whole).await.unwrap().unwrap();
     let read: Vec<Bytes> = found.bytes.try_collect().await.unwrap();
     let expected: Vec<Bytes> = pieces(SIZE).try_collect().await.unwrap();
-    assert!(read.concat() == expected.concat(), "it is another file");
+    assert!(read.concat() == expected.concat(), "the content differs");
     let end = files
         .find(&token, ByteRange::Last(5))
         .await
@@ -157,11 +157,11 @@ async fn keeps_files(files: &Files) {
         .unwrap();
     assert_eq!(end.range, (SIZE - 5) as u64..SIZE as u64);
 
-    // The account has what it may.
+    // Another large file would exceed the account's quota.
     assert_eq!(slot(files, 19 * MIB).await, Err(SlotError::Full));
-    let (late, said) = slot(files, 5).await.unwrap();
+    let (late, signed) = slot(files, 5).await.unwrap();
     files.forget(&romeo()).await.unwrap();
-    let received = files.receive(&late, &said, pieces(5)).await;
+    let received = files.receive(&late, &signed, pieces(5)).await;
     assert!(
         matches!(received, Err(PutError::NotAllowed)),
         "{received:?}"
@@ -204,16 +204,16 @@ async fn upload(files: &Files) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_keeps_files() {
-    let (folder, operations) = (tempfile::tempdir().unwrap(), Operations::default());
+    let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
     let config = with_bucket(service(folder.path(), &operations).await);
-    keeps_files(&files(&config, folder.path())).await;
+    check_backend(&files(&config, folder.path())).await;
     let aborted = "AbortMultipartUpload".to_owned();
     assert!(operations.received.lock().contains(&aborted));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() {
-    let (folder, operations) = (tempfile::tempdir().unwrap(), Operations::default());
+    let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
     let config = with_bucket(service(folder.path(), &operations).await);
     let files = files(&config, folder.path());
     let token = upload(&files).await;
@@ -233,7 +233,7 @@ async fn a_failing_bucket_does_not_make_a_range_unsatisfiable_rfc9110_s14_1_2() 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restart() {
-    let (folder, operations) = (tempfile::tempdir().unwrap(), Operations::default());
+    let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
     let config = with_bucket(service(folder.path(), &operations).await);
     let before = files(&config, folder.path());
     let token = upload(&before).await;
@@ -290,7 +290,7 @@ async fn an_account_cannot_queue_uploads_without_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_directory_keeps_files_and_nothing_else() {
     let folder = tempfile::tempdir().unwrap();
-    keeps_files(&files(&small(), folder.path())).await;
+    check_backend(&files(&small(), folder.path())).await;
     let folders = std::fs::read_dir(folder.path()).unwrap();
     let files = folders.flat_map(|folder| std::fs::read_dir(folder.unwrap().path()).unwrap());
     let names = files.map(|file| file.unwrap().file_name().into_string().unwrap());
