@@ -1,7 +1,7 @@
 //! Golden bytes of every message, so that adjacent versions can read each other.
 //!
-//! A new field or message needs a line more here, and changes no other. A line that has to change needs another
-//! [`VERSION`](crate::VERSION): nodes of the two versions cannot work together.
+//! A new field or message adds a line to the golden file and changes no other line. Changing a line requires a new
+//! [`VERSION`](crate::VERSION), and nodes of different versions cannot work together.
 
 use std::collections::BTreeSet;
 use std::fmt::{Debug, Write};
@@ -11,7 +11,7 @@ use prost::Message;
 
 use crate::raft::*;
 
-const WRITTEN: &str = include_str!("messages-2.txt");
+const GOLDEN: &str = include_str!("messages-2.txt");
 
 const DEFINITIONS: [&str; 4] = [
     include_str!("../../../../proto/rookery/cluster/v1/forwarding.proto"),
@@ -20,15 +20,15 @@ const DEFINITIONS: [&str; 4] = [
     include_str!("../../../../proto/rookery/cluster/v1/sessions.proto"),
 ];
 
-/// Messages as they are written, a line each behind its name, after each was read again from the line that it has to be.
-struct Lines {
+/// Encodes each message as a line with its name and hex bytes, and checks that the golden line decodes to it.
+struct GoldenChecker {
     golden: std::str::Lines<'static>,
     written: String,
 }
 
-// === impl Lines ===
+// === impl GoldenChecker ===
 
-impl Lines {
+impl GoldenChecker {
     fn add<M: Message + Default + PartialEq + Debug>(&mut self, message: M) {
         let name = std::any::type_name::<M>().rsplit("::").next().unwrap();
         write!(self.written, "{name} ").unwrap();
@@ -72,7 +72,7 @@ fn membership() -> Membership {
     }
 }
 
-fn raft(lines: &mut Lines) {
+fn raft(lines: &mut GoldenChecker) {
     use append_response::Result::{Conflict, HigherVote, Partial, Success};
     use entry::Payload;
     use snapshot_chunk::Chunk;
@@ -133,7 +133,7 @@ fn raft(lines: &mut Lines) {
     lines.add(SnapshotResponse { vote: Some(vote()) });
 }
 
-fn directory(lines: &mut Lines) {
+fn directory(lines: &mut GoldenChecker) {
     lines.add(ProposeRequest {
         command: text("command"),
     });
@@ -182,7 +182,7 @@ fn directory(lines: &mut Lines) {
     lines.add(InquireResponse { gone: true });
 }
 
-fn sessions(lines: &mut Lines) {
+fn sessions(lines: &mut GoldenChecker) {
     lines.add(RelayRequest {
         body: text("<body/>"),
     });
@@ -267,7 +267,7 @@ fn delivery() -> Delivery {
 }
 
 /// The parts of peer messages.
-fn parts(lines: &mut Lines) {
+fn parts(lines: &mut GoldenChecker) {
     lines.add(child());
     lines.add(stanza());
     lines.add(ingress());
@@ -298,7 +298,7 @@ fn archive() -> Archive {
     }
 }
 
-fn from_session(lines: &mut Lines) {
+fn from_session(lines: &mut GoldenChecker) {
     use from_session::Said;
     let bind = Bind {
         client: text("0123456789abcdef"),
@@ -326,7 +326,7 @@ fn from_session(lines: &mut Lines) {
     }
 }
 
-fn to_session(lines: &mut Lines) {
+fn to_session(lines: &mut GoldenChecker) {
     use to_session::Said;
     let bound = Bound {
         jid: text("a@b/c"),
@@ -384,14 +384,14 @@ fn registration() -> Registration {
     }
 }
 
-fn unbegun() -> Unprocessed {
+fn unprocessed() -> Unprocessed {
     Unprocessed {
         number: 300,
         items: vec![0, 2],
     }
 }
 
-fn messages(lines: &mut Lines) {
+fn messages(lines: &mut GoldenChecker) {
     use peer_message::Content;
     let (single, fan_out, probe) = stanzas();
     let account = || text("a@b");
@@ -401,7 +401,7 @@ fn messages(lines: &mut Lines) {
     };
     let returned = Returned {
         account: account(),
-        unbegun: vec![unbegun()],
+        unbegun: vec![unprocessed()],
         upto: 301,
     };
     let close_account = CloseAccount {
@@ -413,7 +413,7 @@ fn messages(lines: &mut Lines) {
     lines.add(probe.clone());
     lines.add(registration());
     lines.add(register.clone());
-    lines.add(unbegun());
+    lines.add(unprocessed());
     lines.add(returned.clone());
     lines.add(close_account.clone());
     for content in [
@@ -437,7 +437,7 @@ fn messages(lines: &mut Lines) {
     }
 }
 
-fn batches(lines: &mut Lines) {
+fn batches(lines: &mut GoldenChecker) {
     lines.add(Batch {
         first: 300,
         table: 40,
@@ -450,7 +450,7 @@ fn batches(lines: &mut Lines) {
     });
 }
 
-fn traces(lines: &mut Lines) {
+fn traces(lines: &mut GoldenChecker) {
     lines.add(PeerMessage {
         traceparent: "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01".into(),
         ..PeerMessage::default()
@@ -459,8 +459,8 @@ fn traces(lines: &mut Lines) {
 
 #[test]
 fn every_message_is_written_and_read_as_it_was() {
-    let mut lines = Lines {
-        golden: WRITTEN.lines(),
+    let mut lines = GoldenChecker {
+        golden: GOLDEN.lines(),
         written: String::new(),
     };
     for add in [
@@ -476,14 +476,14 @@ fn every_message_is_written_and_read_as_it_was() {
     ] {
         add(&mut lines);
     }
-    assert_eq!(lines.written, WRITTEN);
+    assert_eq!(lines.written, GOLDEN);
 }
 
 #[test]
 fn every_message_that_is_defined_has_a_line() {
     let defined = DEFINITIONS.iter().flat_map(|file| file.lines());
     let defined = defined.filter_map(|line| line.strip_prefix("message ")?.split(' ').next());
-    let written = WRITTEN.lines().filter_map(|line| line.split(' ').next());
+    let written = GOLDEN.lines().filter_map(|line| line.split(' ').next());
     assert_eq!(
         written.collect::<BTreeSet<_>>(),
         defined.collect::<BTreeSet<_>>()
