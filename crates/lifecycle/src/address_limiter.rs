@@ -109,10 +109,10 @@ mod tests {
         assert!(limiter.is_blocked(bad, now));
         assert!(
             !limiter.is_blocked(address("192.0.2.2"), now),
-            "others are not concerned"
+            "other addresses are unaffected"
         );
         let later = now + Duration::from_secs(20);
-        assert!(!limiter.is_blocked(bad, later), "one of three is forgiven");
+        assert!(!limiter.is_blocked(bad, later), "one of three attempts has expired");
         limiter.count(bad, later);
         assert!(limiter.is_blocked(bad, later));
         assert!(!limiter.is_blocked(bad, later + WINDOW));
@@ -121,20 +121,20 @@ mod tests {
     #[test]
     fn what_is_not_admitted_is_not_counted() {
         let mut limiter = AddressLimiter::new(2, WINDOW, 10);
-        let (now, somebody) = (Instant::now(), address("192.0.2.1"));
-        let admitted = (0..10).filter(|_| limiter.admit(somebody, now)).count();
+        let (now, client) = (Instant::now(), address("192.0.2.1"));
+        let admitted = (0..10).filter(|_| limiter.admit(client, now)).count();
         assert_eq!(admitted, 2);
-        assert!(limiter.admit(somebody, now + WINDOW / 2));
+        assert!(limiter.admit(client, now + WINDOW / 2));
     }
 
     #[test]
     fn another_limit_holds_at_once() {
         let mut limiter = AddressLimiter::new(1, WINDOW, 10);
-        let (now, somebody) = (Instant::now(), address("192.0.2.1"));
-        assert!(limiter.admit(somebody, now));
-        assert!(!limiter.admit(somebody, now));
-        assert!(limiter.bear(3, 2 * WINDOW).admit(somebody, now));
-        assert!(!limiter.bear(1, WINDOW).admit(somebody, now));
+        let (now, client) = (Instant::now(), address("192.0.2.1"));
+        assert!(limiter.admit(client, now));
+        assert!(!limiter.admit(client, now));
+        assert!(limiter.bear(3, 2 * WINDOW).admit(client, now));
+        assert!(!limiter.bear(1, WINDOW).admit(client, now));
     }
 
     #[test]
@@ -154,7 +154,7 @@ mod tests {
         limiter.count(address("192.0.2.6"), now);
         limiter.count(address("192.0.2.7"), now);
         limiter.count(address("192.0.2.8"), now + WINDOW);
-        assert_eq!(limiter.networks(), 1, "the others were forgiven by then");
+        assert_eq!(limiter.networks(), 1, "the others have expired");
     }
 
     proptest! {

@@ -143,7 +143,7 @@ mod tests {
 
     const START: u64 = 1_700_000_000_000;
 
-    /// A clock, and what sets the wall clock that it follows: the time at which the clock was made.
+    /// A clock, and a handle that changes the start time reported by its wall-clock source.
     fn clock() -> (Clock, Arc<AtomicU64>) {
         let wall = Arc::new(AtomicU64::new(START));
         let source = Arc::clone(&wall);
@@ -199,9 +199,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_look_that_was_interrupted_does_not_count() {
-        let looks = AtomicU64::new(0);
+        let readings = AtomicU64::new(0);
         let clock = Clock::with_source(move || {
-            let late = looks.fetch_add(1, Relaxed) == 1;
+            let late = readings.fetch_add(1, Relaxed) == 1;
             Duration::from_millis(if late {
                 START - JUMP_THRESHOLD_MS
             } else {

@@ -102,7 +102,7 @@ fn is_of_one_connection(error: &io::Error) -> bool {
 mod tests {
     use super::*;
 
-    const ACCEPTING: ListenerOptions = ListenerOptions {
+    const OPTIONS: ListenerOptions = ListenerOptions {
         backlog: 16,
         keepalive: Duration::from_secs(60),
     };
@@ -110,9 +110,9 @@ mod tests {
     #[tokio::test]
     async fn an_address_that_is_taken_is_named_and_no_other_is_used() {
         let free: SocketAddr = "127.0.0.1:0".parse().unwrap();
-        let taken = ACCEPTING.bind(&[free]).unwrap();
+        let taken = OPTIONS.bind(&[free]).unwrap();
         let taken_address = taken[0].local_addr().unwrap();
-        let refused = ACCEPTING.bind(&[free, taken_address]).unwrap_err();
+        let refused = OPTIONS.bind(&[free, taken_address]).unwrap_err();
         let expected = format!("cannot listen on {taken_address}: ");
         assert!(refused.to_string().starts_with(&expected), "{refused}");
     }
