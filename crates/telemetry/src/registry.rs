@@ -307,29 +307,29 @@ mod tests {
     use super::*;
 
     crate::label! {
-        /// Who ended it.
+        /// Why a connection was closed.
         enum Reason("reason") {
-            /// The client.
+            /// The client closed it.
             Client = "client",
-            /// Nobody in time.
+            /// It timed out.
             Timeout = "timeout",
         }
     }
 
     crate::label! {
-        /// How it ended.
+        /// The outcome of an operation.
         enum Outcome("outcome") {
-            /// Well.
+            /// Success.
             Ok = "ok",
         }
     }
 
     crate::label! {
-        /// Where it was.
+        /// The node on which an event occurred.
         enum Side("side") {
-            /// Here.
+            /// This node.
             Near = "near",
-            /// There.
+            /// Another node.
             Far = "far",
         }
     }

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use crate::span;
 
-    /// A tracer, and the spans that have ended.
+    /// A tracer, and a function that returns its finished spans.
     fn tracer(one_in: u64) -> (Tracer, impl Fn() -> Vec<SpanData>) {
         let ended = InMemorySpanExporter::default();
         let provider = SdkTracerProvider::builder()
