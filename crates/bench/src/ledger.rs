@@ -102,7 +102,7 @@ impl DeliveryCounts {
 mod tests {
     use super::*;
 
-    fn books(numbers: &[u64], sent: u64) -> DeliveryCounts {
+    fn tally(numbers: &[u64], sent: u64) -> DeliveryCounts {
         let mut ledger = Ledger::default();
         for &number in numbers {
             ledger.receive(number);
@@ -129,33 +129,33 @@ mod tests {
 
     #[test]
     fn a_flow_that_comes_whole_and_in_order_is_clean() {
-        let books = books(&[0, 1, 2, 3], 4);
-        assert_eq!(books, balance(4, 4, 0, 0, 0));
-        assert!(books.is_clean());
+        let tally = tally(&[0, 1, 2, 3], 4);
+        assert_eq!(tally, balance(4, 4, 0, 0, 0));
+        assert!(tally.is_clean());
     }
 
     #[test]
     fn what_never_comes_is_lost_at_the_beginning_in_the_middle_and_at_the_end() {
-        assert_eq!(books(&[], 3), balance(3, 0, 3, 0, 0));
-        assert_eq!(books(&[1, 3], 6), balance(6, 2, 4, 0, 0));
+        assert_eq!(tally(&[], 3), balance(3, 0, 3, 0, 0));
+        assert_eq!(tally(&[1, 3], 6), balance(6, 2, 4, 0, 0));
     }
 
     #[test]
     fn what_comes_late_is_reordered_once_and_not_lost() {
-        assert_eq!(books(&[0, 2, 1, 3], 4), balance(4, 4, 0, 0, 1));
-        assert_eq!(books(&[3, 2, 1, 0], 4), balance(4, 4, 0, 0, 3));
+        assert_eq!(tally(&[0, 2, 1, 3], 4), balance(4, 4, 0, 0, 1));
+        assert_eq!(tally(&[3, 2, 1, 0], 4), balance(4, 4, 0, 0, 3));
     }
 
     #[test]
     fn what_comes_again_is_repeated_and_not_received_twice() {
-        assert_eq!(books(&[0, 1, 1, 0, 2], 3), balance(3, 3, 0, 2, 0));
-        assert_eq!(books(&[0, 2, 1, 1], 3), balance(3, 3, 0, 1, 1));
+        assert_eq!(tally(&[0, 1, 1, 0, 2], 3), balance(3, 3, 0, 2, 0));
+        assert_eq!(tally(&[0, 2, 1, 1], 3), balance(3, 3, 0, 1, 1));
     }
 
     #[test]
     fn gaps_larger_than_the_memory_are_lost_all_the_same() {
         assert_eq!(
-            books(&[1_000_000], 1_000_001),
+            tally(&[1_000_000], 1_000_001),
             balance(1_000_001, 1, 1_000_000, 0, 0)
         );
     }
