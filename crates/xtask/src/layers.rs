@@ -200,7 +200,7 @@ mod tests {
         .collect()
     }
 
-    /// The workspace of `table()`, with one dependency more.
+    /// The findings for the workspace of `table()` with one added dependency.
     fn found_with(from: &str, to: Option<&str>, development: bool) -> Vec<String> {
         let members: Vec<Member> = ["xml", "stanza", "tls", "testkit"]
             .into_iter()
