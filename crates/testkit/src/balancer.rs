@@ -13,49 +13,49 @@ use tokio::task::JoinSet;
 #[derive(Debug)]
 pub(crate) struct Balancer {
     pub(crate) address: SocketAddr,
-    _present: oneshot::Sender<()>,
+    _stop: oneshot::Sender<()>,
 }
 
 // === impl Balancer ===
 
 impl Balancer {
     /// Starts balancing across these addresses.
-    pub(crate) fn start(behind: Vec<SocketAddr>) -> io::Result<Self> {
+    pub(crate) fn start(backends: Vec<SocketAddr>) -> io::Result<Self> {
         let listener = Socket::bind("127.0.0.1:0")?;
         listener.set_nonblocking(true)?;
         let address = listener.local_addr()?;
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let (present, gone) = oneshot::channel::<()>();
+        let (stop, stopped) = oneshot::channel::<()>();
         std::thread::spawn(move || {
             runtime.block_on(async move {
                 tokio::select! {
-                    ended = pass_on(listener, behind) => ended,
-                    _ = gone => Ok(()),
+                    ended = accept_loop(listener, backends) => ended,
+                    _ = stopped => Ok(()),
                 }
             })
         });
         Ok(Self {
             address,
-            _present: present,
+            _stop: stop,
         })
     }
 }
 
-async fn pass_on(listener: Socket, behind: Vec<SocketAddr>) -> io::Result<()> {
+async fn accept_loop(listener: Socket, backends: Vec<SocketAddr>) -> io::Result<()> {
     let listener = TcpListener::from_std(listener)?;
     let mut connections = JoinSet::new();
-    for address in behind.iter().cycle() {
+    for address in backends.iter().cycle() {
         let (client, _) = listener.accept().await?;
-        connections.spawn(join(client, *address));
+        connections.spawn(proxy(client, *address));
         while connections.try_join_next().is_some() {}
     }
     Ok(())
 }
 
 /// Proxies one connection. An error on one side closes the other too.
-async fn join(mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
+async fn proxy(mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
     let mut server = TcpStream::connect(address).await?;
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;

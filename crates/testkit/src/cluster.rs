@@ -96,7 +96,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// One more node joins.
+    /// Starts one more node and adds it to the cluster.
     ///
     /// # Errors
     /// When it does not start.
@@ -120,7 +120,7 @@ impl Cluster {
             options.component = options.component.map(|_| ANY_PORT);
             options.authority = self.nodes.first().map(|node| node.data().join("tls"));
         }
-        // All see the same files.
+        // All nodes share one upload directory.
         let files = self.redis.directory().join("files");
         options.extra = format!(
             "{}{}\n[uploads]\ndirectory = \"{}\"\nshared = true\n[cluster]\nlisten = \"{listen}\"\npeers = [{peers}]\nplaintext = true\n",

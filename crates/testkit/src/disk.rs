@@ -107,7 +107,7 @@ impl Disk {
         self.directory.path().join("full")
     }
 
-    /// The folder.
+    /// The directory as the process sees it, including unsynced writes.
     pub fn seen(&self) -> PathBuf {
         self.directory.path().join("seen")
     }
@@ -163,7 +163,7 @@ impl Disk {
     }
 }
 
-/// The files of a folder and of the folders in it, by their paths from there.
+/// Relative paths of the files in a directory and in its direct subdirectories.
 fn names(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -201,11 +201,11 @@ impl Survivors {
             return synced;
         };
         let mut left = synced;
-        if next(&mut seed) {
+        if next_bit(&mut seed) {
             left.resize(seen.len(), 0);
         }
         for (left, seen) in left.chunks_mut(SECTOR).zip(seen.chunks(SECTOR)) {
-            if left.len() == seen.len() && next(&mut seed) {
+            if left.len() == seen.len() && next_bit(&mut seed) {
                 left.copy_from_slice(seen);
             }
         }
@@ -213,8 +213,8 @@ impl Survivors {
     }
 }
 
-/// The next toss of a coin (xorshift64*).
-fn next(seed: &mut u64) -> bool {
+/// Returns the next random bit (xorshift64*).
+fn next_bit(seed: &mut u64) -> bool {
     *seed ^= *seed >> 12;
     *seed ^= *seed << 25;
     *seed ^= *seed >> 27;

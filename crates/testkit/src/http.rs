@@ -74,7 +74,7 @@ fn read(answer: &[u8]) -> io::Result<Answer> {
     };
     let is_chunked = answer.header("transfer-encoding") == Some("chunked");
     Ok(if is_chunked {
-        let body = joined(&answer.body).ok_or_else(none)?;
+        let body = decode_chunked(&answer.body).ok_or_else(none)?;
         Answer { body, ..answer }
     } else {
         answer
@@ -82,7 +82,7 @@ fn read(answer: &[u8]) -> io::Result<Answer> {
 }
 
 /// Decodes a chunked body.
-fn joined(mut chunks: &[u8]) -> Option<Vec<u8>> {
+fn decode_chunked(mut chunks: &[u8]) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     loop {
         let line = chunks.windows(2).position(|it| it == b"\r\n")?;

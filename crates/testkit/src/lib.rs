@@ -15,7 +15,7 @@ mod name_server;
 mod network;
 mod redis;
 mod server;
-mod talk;
+mod client_helpers;
 mod transport;
 mod wire;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::server::Server;
 
 /// The pause between two moves.
-const REST: Duration = Duration::from_millis(300);
+const PAUSE: Duration = Duration::from_millis(300);
 
 /// Drains a node and undrains it until this is dropped.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ impl HomeMover {
                 }
                 // A failed command is retried in the next cycle.
                 drop(node.command(&["node", command]));
-                std::thread::sleep(REST);
+                std::thread::sleep(PAUSE);
             }
         });
         Self {

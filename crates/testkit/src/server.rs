@@ -294,7 +294,7 @@ impl Server {
         Ok(body.lines().filter_map(value).reduce(|a, b| a + b))
     }
 
-    /// Waits until a metric has a value, and fails with the last one seen when it never has.
+    /// Waits until a metric has this value. On timeout, the error reports the last value seen.
     pub async fn until_metric(&self, name: &str, value: f64) -> io::Result<()> {
         let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {

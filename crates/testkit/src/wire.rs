@@ -38,7 +38,7 @@ struct Faults {
 // === impl Wire ===
 
 impl Wire {
-    /// A wire to this address.
+    /// Starts a proxy to this address.
     pub async fn to(address: &str) -> io::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let here = listener.local_addr()?.to_string().into();
@@ -77,13 +77,13 @@ impl Wire {
 async fn accept(listener: TcpListener, address: Arc<str>, state: watch::Receiver<Faults>) {
     let mut connections = JoinSet::new();
     while let Ok((near, _)) = listener.accept().await {
-        connections.spawn(join(near, Arc::clone(&address), state.clone()));
+        connections.spawn(proxy(near, Arc::clone(&address), state.clone()));
         while connections.try_join_next().is_some() {}
     }
 }
 
 /// Forwards in both directions until the connection ends or the wire is cut.
-async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Faults>) {
+async fn proxy(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Faults>) {
     let Ok(begin) = state.wait_for(|now| !now.is_blocked).await.map(|now| *now) else {
         return;
     };
@@ -95,8 +95,8 @@ async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Fau
         return;
     }
     let ((from_near, to_near), (from_far, to_far)) = (near.into_split(), far.into_split());
-    let there = pass(from_near, to_far, state.clone(), begin.silences);
-    let back = pass(from_far, to_near, state.clone(), begin.silences);
+    let there = forward(from_near, to_far, state.clone(), begin.silences);
+    let back = forward(from_far, to_near, state.clone(), begin.silences);
     tokio::select! {
         // After one side closes, the other can still send its remaining data.
         _ = async { tokio::try_join!(there, back) } => {}
@@ -104,7 +104,7 @@ async fn join(near: TcpStream, address: Arc<str>, mut state: watch::Receiver<Fau
     }
 }
 
-async fn pass(
+async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     mut state: watch::Receiver<Faults>,
