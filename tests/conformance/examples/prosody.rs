@@ -1,4 +1,4 @@
-//! Plays the scenes of real clients on Prosody, and checks the differences against `prosody.tsv`.
+//! Runs the scenes of real clients against Prosody, and checks the differences against `prosody.tsv`.
 #![expect(clippy::print_stdout, reason = "prints the differences")]
 
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use rookery_conformance::{Company, Endpoint, Scene, Stage};
+use rookery_conformance::{SceneSuite, Endpoint, Scene, SceneRunner};
 use rookery_testkit::{Authority, Server, free_address};
 use tokio::net::TcpStream;
 
@@ -105,7 +105,7 @@ fn known() -> Result<BTreeMap<(String, String), String>, String> {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode, Box<dyn Error>> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenes");
-    let mut scenes = Company::find(&folder, &[])?.into_scenes();
+    let mut scenes = SceneSuite::find(&folder, &[])?.into_scenes();
     scenes.retain(|scene| scene.name.starts_with("client_"));
     let (folder, authority) = (tempfile::tempdir()?, Authority::new("Verona")?);
     write_accounts(folder.path(), &scenes)?;
@@ -113,8 +113,8 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
     let (known, trust) = (known()?, authority.trust(&[])?);
     let (mut unseen, mut unexplained) = (known.clone(), 0);
     for (number, scene) in scenes.iter().enumerate() {
-        let mut stage = Stage::new(&endpoint, &trust, &scene.accounts, &suffix(number));
-        let (name, compared) = (&scene.name, stage.compare(scene).await);
+        let mut runner = SceneRunner::new(&endpoint, &trust, &scene.accounts, &suffix(number));
+        let (name, compared) = (&scene.name, runner.compare(scene).await);
         for difference in compared.map_err(|failure| format!("{name}: {failure}"))? {
             let place = format!("{name}:{} ({})", difference.line, difference.key);
             let key = (name.clone(), difference.key);
@@ -124,7 +124,7 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
             } else {
                 println!(
                     "{place} UNEXPLAINED\n{}",
-                    stage.restore(&difference.details)
+                    runner.restore(&difference.details)
                 );
                 unexplained += 1;
             }

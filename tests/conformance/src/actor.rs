@@ -1,4 +1,4 @@
-//! Somebody on stage: a connection, and what has arrived on it and was not yet looked at.
+//! A participant in a scene: its connection and its queue of unread events.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,26 +9,26 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use crate::expectation::{self, STREAM};
-use crate::mishap::Mishap;
-use crate::scene::Role;
+use crate::error::StepError;
+use crate::scene::ActorRole;
 
-/// How long an actor waits for what must come.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long an actor waits for an expected event.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An actor.
+/// A named participant in a scene.
 #[derive(Debug)]
 pub(crate) struct Actor {
-    pub(crate) role: Role,
+    pub(crate) role: ActorRole,
     client: Option<Client>,
-    inbox: VecDeque<Heard>,
-    /// Whether the next thing to be said is the header of a new stream.
+    inbox: VecDeque<ActorEvent>,
+    /// Whether the next send opens a new stream.
     fresh: bool,
 }
 
-/// Something that was received.
+/// An event received from the server.
 #[derive(Clone, Debug)]
-pub(crate) enum Heard {
-    /// An element, or the header of a stream; and the bytes of an element.
+pub(crate) enum ActorEvent {
+    /// An element with its raw bytes, or a stream header (without bytes).
     Element(Element, Bytes),
     /// The end of the stream.
     StreamEnd,
@@ -39,8 +39,8 @@ pub(crate) enum Heard {
 // === impl Actor ===
 
 impl Actor {
-    pub(crate) fn new(role: Role, client: Option<Client>) -> Self {
-        let fresh = matches!(role, Role::Connection { .. } | Role::Certified(_));
+    pub(crate) fn new(role: ActorRole, client: Option<Client>) -> Self {
+        let fresh = matches!(role, ActorRole::Connection { .. } | ActorRole::Certified(_));
         Self {
             role,
             client,
@@ -49,9 +49,9 @@ impl Actor {
         }
     }
 
-    /// The connection, while there is one.
-    pub(crate) fn client(&mut self) -> Result<&mut Client, Mishap> {
-        let absent = || Mishap::Script("is not connected".to_owned());
+    /// The connection, or an error if the actor is not connected.
+    pub(crate) fn client(&mut self) -> Result<&mut Client, StepError> {
+        let absent = || StepError::Script("is not connected".to_owned());
         self.client.as_mut().ok_or_else(absent)
     }
 
@@ -61,24 +61,24 @@ impl Actor {
         (!jid.is_empty()).then_some(jid)
     }
 
-    /// Says whether the next thing to be said is the header of a new stream.
+    /// Sets whether the next send opens a new stream.
     pub(crate) fn expect_header(&mut self, fresh: bool) {
         self.fresh = fresh;
     }
 
-    /// Connects anew.
+    /// Replaces the connection and discards unread events.
     pub(crate) fn reconnect(&mut self, client: Client) {
         self.client = Some(client);
         self.inbox.clear();
     }
 
-    /// Drops the connection.
-    pub(crate) fn leave(&mut self) -> Option<Client> {
+    /// Takes the connection away from the actor.
+    pub(crate) fn take_client(&mut self) -> Option<Client> {
         self.client.take()
     }
 
-    /// Says these bytes.
-    pub(crate) async fn say(&mut self, bytes: &[u8]) -> Result<(), Mishap> {
+    /// Sends raw bytes.
+    pub(crate) async fn send(&mut self, bytes: &[u8]) -> Result<(), StepError> {
         let fresh = std::mem::take(&mut self.fresh);
         let client = self.client()?;
         if fresh {
@@ -88,79 +88,79 @@ impl Actor {
         Ok(())
     }
 
-    /// What comes next, that was not yet looked at.
-    pub(crate) async fn hear(&mut self) -> Result<Heard, Mishap> {
+    /// Returns the oldest unread event, or waits for a new one.
+    pub(crate) async fn next_event(&mut self) -> Result<ActorEvent, StepError> {
         match self.inbox.pop_front() {
-            Some(heard) => Ok(heard),
-            None => self.listen().await,
+            Some(event) => Ok(event),
+            None => self.read_event().await,
         }
     }
 
-    /// What comes next from the connection.
-    async fn listen(&mut self) -> Result<Heard, Mishap> {
+    /// Reads the next event from the connection, bypassing the inbox.
+    async fn read_event(&mut self) -> Result<ActorEvent, StepError> {
         let client = self.client()?;
-        let heard = match client.receive_until(Instant::now() + PATIENCE).await? {
-            Received::Element(element) => Heard::Element(element, client.raw().clone()),
+        let event = match client.receive_until(Instant::now() + RECEIVE_TIMEOUT).await? {
+            Received::Element(element) => ActorEvent::Element(element, client.raw().clone()),
             Received::Header(text) => {
                 let header = expectation::parse(&text).unwrap_or_default();
                 let header = header.into_iter().next();
-                Heard::Element(header.ok_or(Mishap::Script(text))?, Bytes::new())
+                ActorEvent::Element(header.ok_or(StepError::Script(text))?, Bytes::new())
             }
-            Received::StreamEnd => Heard::StreamEnd,
-            Received::Closed => Heard::Closed,
+            Received::StreamEnd => ActorEvent::StreamEnd,
+            Received::Closed => ActorEvent::Closed,
         };
-        if let Heard::Element(element, _) = &heard {
+        if let ActorEvent::Element(element, _) = &event {
             let is_restart = element.is("success", "urn:ietf:params:xml:ns:xmpp-sasl");
             self.fresh |= is_restart;
         }
-        Ok(heard)
+        Ok(event)
     }
 
-    /// Listens until `is_awaited` has been satisfied, and keeps everything else for later.
-    pub(crate) async fn listen_for(
+    /// Reads until `is_awaited` returns `Done` or the connection closes. Other events are queued or dropped.
+    pub(crate) async fn read_until(
         &mut self,
-        mut is_awaited: impl FnMut(&Element) -> Attention,
-    ) -> Result<(), Mishap> {
+        mut is_awaited: impl FnMut(&Element) -> Disposition,
+    ) -> Result<(), StepError> {
         loop {
-            let heard = self.listen().await?;
-            let attention = match &heard {
-                Heard::Element(element, _) => is_awaited(element),
-                Heard::StreamEnd => Attention::Keep,
-                Heard::Closed => {
-                    self.inbox.push_back(heard);
+            let event = self.read_event().await?;
+            let disposition = match &event {
+                ActorEvent::Element(element, _) => is_awaited(element),
+                ActorEvent::StreamEnd => Disposition::Keep,
+                ActorEvent::Closed => {
+                    self.inbox.push_back(event);
                     return Ok(());
                 }
             };
-            match attention {
-                Attention::Done => return Ok(()),
-                Attention::Drop => {}
-                Attention::Keep => self.inbox.push_back(heard),
+            match disposition {
+                Disposition::Done => return Ok(()),
+                Disposition::Drop => {}
+                Disposition::Keep => self.inbox.push_back(event),
             }
         }
     }
 
-    /// Everything that was not yet looked at.
-    pub(crate) fn unread(&mut self) -> VecDeque<Heard> {
+    /// Takes all unread events.
+    pub(crate) fn unread(&mut self) -> VecDeque<ActorEvent> {
         std::mem::take(&mut self.inbox)
     }
 }
 
-/// What is done with something that came.
+/// How to handle an element that arrives while an actor waits for another one.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Attention {
-    /// It is looked at later.
+pub(crate) enum Disposition {
+    /// Queue it for a later step.
     Keep,
-    /// It does not matter.
+    /// Discard it.
     Drop,
-    /// It is the last thing that was waited for.
+    /// Stop waiting: this is the last awaited element.
     Done,
 }
 
-// === impl Heard ===
+// === impl ActorEvent ===
 
-impl Heard {
-    /// Whether it may be what a room says once more to those who have just entered, when it has moved to another node.
-    pub(crate) fn is_welcome_again(&self) -> bool {
+impl ActorEvent {
+    /// Whether this may be a presence or subject that a room resends to new occupants after moving to another node.
+    pub(crate) fn is_repeated_welcome(&self) -> bool {
         let Self::Element(element, _) = self else {
             return false;
         };
@@ -178,10 +178,10 @@ impl Heard {
             }
     }
 
-    /// As XML.
+    /// Formats the event for a failure message.
     pub(crate) fn text(&self) -> String {
         match self {
-            Self::Element(element, _) => written(element),
+            Self::Element(element, _) => to_xml(element),
             Self::StreamEnd => "</stream:stream>".to_owned(),
             Self::Closed => "the end of the connection".to_owned(),
         }
@@ -203,7 +203,7 @@ impl Heard {
     }
 }
 
-/// An element as XML, to be read by people.
-pub(crate) fn written(element: &Element) -> String {
+/// Serialises an element for a failure message.
+pub(crate) fn to_xml(element: &Element) -> String {
     String::from_utf8_lossy(&element.to_bytes("jabber:client")).into_owned()
 }

@@ -1,29 +1,29 @@
-//! Who makes the certificates that clients show.
+//! Certificate authorities that issue client certificates for scenes.
 
 use std::io;
 
 use rookery_testkit::{Authority, Issued};
 use tempfile::NamedTempFile;
 
-use crate::scene::Nature;
+use crate::scene::CertificateKind;
 
-/// Stands in the configuration of a scene for the file of the authority that its server trusts.
-const PLACE: &str = "{authority}";
+/// Placeholder in a scene's configuration for the path of the trusted CA file.
+const PLACEHOLDER: &str = "{authority}";
 
-/// An authority that the server trusts, and one that nobody knows.
+/// One CA that the server trusts, and one that it does not.
 #[derive(Debug)]
-pub(crate) struct Authorities {
+pub(crate) struct ClientAuthorities {
     known: Authority,
     unknown: Authority,
     file: NamedTempFile,
 }
 
-// === impl Authorities ===
+// === impl ClientAuthorities ===
 
-impl Authorities {
-    /// Makes them, if a configuration asks for it.
-    pub(crate) fn asked_for(configuration: &str) -> io::Result<Option<Self>> {
-        if !configuration.contains(PLACE) {
+impl ClientAuthorities {
+    /// Creates the CAs if the configuration contains the placeholder.
+    pub(crate) fn if_needed(configuration: &str) -> io::Result<Option<Self>> {
+        if !configuration.contains(PLACEHOLDER) {
             return Ok(None);
         }
         let known = Authority::new("Verona").map_err(io::Error::other)?;
@@ -36,17 +36,17 @@ impl Authorities {
         }))
     }
 
-    /// The configuration, with the file in its place.
+    /// Replaces the placeholder in the configuration with the path of the CA file.
     pub(crate) fn configure(&self, configuration: &str) -> String {
-        configuration.replace(PLACE, &self.file.path().display().to_string())
+        configuration.replace(PLACEHOLDER, &self.file.path().display().to_string())
     }
 
-    /// A certificate for whoever has these addresses.
-    pub(crate) fn issue(&self, nature: Nature, addresses: &[String]) -> io::Result<Issued> {
-        let (authority, valid) = match nature {
-            Nature::Good => (&self.known, true),
-            Nature::Forged => (&self.unknown, true),
-            Nature::Expired => (&self.known, false),
+    /// Issues a client certificate for these JIDs.
+    pub(crate) fn issue(&self, validity: CertificateKind, addresses: &[String]) -> io::Result<Issued> {
+        let (authority, valid) = match validity {
+            CertificateKind::Good => (&self.known, true),
+            CertificateKind::Forged => (&self.unknown, true),
+            CertificateKind::Expired => (&self.known, false),
         };
         authority
             .issue_to(addresses, valid)

@@ -1,23 +1,23 @@
-//! Compares what is received with what a script expects.
+//! Matches received elements against the patterns in a script.
 //!
-//! Attributes and text of what is expected: `*` is anything, `-` is nothing, `{name}` notices a value and
-//! from then on stands for it. A child whose text is `-` must not be there.
+//! In a pattern's attributes and text, `*` matches any value and `-` requires absence. `{name}` captures a value
+//! on first use and must equal it afterwards. A child whose text is `-` must be absent.
 
 use rookery_xml::{Element, XmlError};
 
-use crate::speech::Variables;
+use crate::template::Variables;
 
 /// The namespace of stream elements.
 pub(crate) const STREAM: &str = "http://etherx.jabber.org/streams";
 
-/// Reads elements as they would stand in a stream. A stream header may stand before them.
+/// Parses elements in the namespace context of a client stream. They may be preceded by a stream header.
 pub(crate) fn parse(text: &str) -> Result<Vec<Element>, XmlError> {
     let text = close_header(text);
     let block = format!("<block xmlns='jabber:client' xmlns:stream='{STREAM}'>{text}</block>");
     Ok(Element::parse_str(&block)?.into_children().collect())
 }
 
-/// Makes an element of the header of a stream, without what is inside of it.
+/// Turns a stream header into a self-closing element.
 fn close_header(text: &str) -> String {
     let start = "<stream:stream";
     match text.find(start).and_then(|at| text.split_at_checked(at)) {
@@ -29,7 +29,7 @@ fn close_header(text: &str) -> String {
     }
 }
 
-/// Compares an element, and notices the values of variables.
+/// Matches an element against a pattern, and captures variables.
 pub(crate) fn compare(
     expected: &Element,
     received: &Element,
@@ -57,7 +57,7 @@ pub(crate) fn compare(
             .map_err(|because| format!("text of <{name}/> {because}"))?;
     }
     if exactly {
-        nothing_more(expected, received)?;
+        check_no_extras(expected, received)?;
         let pairs = expected.children().zip(received.children());
         return pairs
             .into_iter()
@@ -66,7 +66,7 @@ pub(crate) fn compare(
     compare_children(expected, received, variables)
 }
 
-/// Each child that is expected is another one of those received; or there is none like it.
+/// Checks that each expected child matches a distinct received child, or is absent if its text is `-`.
 fn compare_children(
     expected: &Element,
     received: &Element,
@@ -83,10 +83,10 @@ fn compare_children(
         }
         let mut because = format!("there is no <{name} xmlns='{}'/>", child.namespace());
         let found = left.iter().position(|candidate| {
-            let mut noticed = variables.clone();
-            match compare(child, candidate, false, &mut noticed) {
+            let mut captured = variables.clone();
+            match compare(child, candidate, false, &mut captured) {
                 Ok(()) => {
-                    *variables = noticed;
+                    *variables = captured;
                     true
                 }
                 Err(difference) => {
@@ -103,8 +103,8 @@ fn compare_children(
     Ok(())
 }
 
-/// There are no attributes, children or text but those that are expected.
-fn nothing_more(expected: &Element, received: &Element) -> Result<(), String> {
+/// Checks that the element has no attributes, children or text beyond the expected ones.
+fn check_no_extras(expected: &Element, received: &Element) -> Result<(), String> {
     let name = expected.name();
     for (attribute, namespace, _) in received.attributes() {
         if expected.attribute_ns(attribute, namespace).is_none() {
@@ -140,17 +140,17 @@ fn compare_value(
     for (name, value) in &*variables {
         known = known.replace(&format!("{{{name}}}"), value);
     }
-    match notice(&known, found) {
-        Some(noticed) => {
-            variables.extend(noticed);
+    match capture(&known, found) {
+        Some(captured) => {
+            variables.extend(captured);
             Ok(())
         }
         None => Err(format!("is {found:?}, not {known:?}")),
     }
 }
 
-/// The values of the variables in `expected`, if it can stand for `found`. Each is as short as can be.
-fn notice(expected: &str, found: &str) -> Option<Variables> {
+/// Captures the variables in `expected` if it matches `found`. Each capture is as short as possible.
+fn capture(expected: &str, found: &str) -> Option<Variables> {
     let Some((before, name, after)) = variable(expected) else {
         return (expected == found).then(Variables::new);
     };
@@ -158,13 +158,13 @@ fn notice(expected: &str, found: &str) -> Option<Variables> {
     let ends = rest.char_indices().skip(1).map(|(at, _)| at);
     ends.chain([rest.len()]).find_map(|end| {
         let (value, rest) = rest.split_at_checked(end)?;
-        let mut noticed = notice(after, rest)?;
-        noticed.insert(name.to_owned(), value.to_owned());
-        (!value.is_empty()).then_some(noticed)
+        let mut captured = capture(after, rest)?;
+        captured.insert(name.to_owned(), value.to_owned());
+        (!value.is_empty()).then_some(captured)
     })
 }
 
-/// What stands before, in and behind the braces of a variable.
+/// Splits a text at its first variable into prefix, variable name and suffix.
 fn variable(text: &str) -> Option<(&str, &str, &str)> {
     let (before, rest) = text.split_once('{')?;
     let (name, after) = rest.split_once('}')?;

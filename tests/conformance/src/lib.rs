@@ -1,22 +1,21 @@
-//! Conformance scenes: plays that say who sends what and who receives what.
+//! Conformance scenes: scripted stanza exchanges between clients and the server.
 //!
-//! A scene is a text file below `scenes/`, named after the section of the standard that it shows. It is
-//! played against a real server process ([`Company`]), with accounts of its own, so that scenes can be played
-//! side by side. `scenes/README.md` tells how scenes are written; [`Scene::parse`] reads them, [`Stage`]
-//! plays them.
+//! A scene is a text file in `scenes/`, named after the section of the standard that it tests. It runs against a
+//! real server process ([`SceneSuite`]) with its own accounts, so that scenes can run concurrently.
+//! `scenes/README.md` describes the syntax; [`Scene::parse`] parses a scene and [`SceneRunner`] runs it.
 
 mod actor;
 mod authorities;
-mod company;
+mod suite;
 mod expectation;
-mod mishap;
+mod error;
 mod scene;
 mod script;
-mod speech;
-mod stage;
+mod template;
+mod runner;
 
-pub use company::{Company, Outcome};
-pub use mishap::{Failure, Mishap};
-pub use scene::{Action, Certificate, Manner, Nature, Role, Scene, Step};
+pub use suite::{SceneSuite, SceneResult};
+pub use error::{SceneFailure, StepError};
+pub use scene::{Action, Certificate, MatchMode, CertificateKind, ActorRole, Scene, Step};
 pub use script::ScriptError;
-pub use stage::{Difference, Endpoint, Stage};
+pub use runner::{Difference, Endpoint, SceneRunner};

@@ -1,37 +1,37 @@
-//! What a scene consists of.
+//! The parsed form of a scene.
 
-/// A play in one act.
+/// A scripted stanza exchange and the server configuration that it needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Scene {
-    /// The name of its file, without the ending.
+    /// The file name without its extension.
     pub name: String,
-    /// What the server is configured with, as TOML after the tables of the test kit.
+    /// Server configuration, as TOML after the tables that the test kit writes.
     pub configuration: String,
-    /// What the server finds in its environment.
+    /// Environment variables for the server.
     pub environment: Vec<(String, String)>,
-    /// Whether it is about something that each node of a cluster decides for itself.
+    /// Whether the scene tests per-node behaviour, and is therefore skipped on a cluster.
     pub one_node: bool,
     /// Localparts of the accounts that exist when the scene begins.
     pub accounts: Vec<String>,
-    /// What happens, in order.
+    /// The steps, in order.
     pub steps: Vec<Step>,
 }
 
-/// One thing that happens.
+/// One step of a scene.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
     /// The line of the script, counted from 1.
     pub line: usize,
-    /// Who does it, or to whom it happens.
+    /// The name of the actor.
     pub actor: String,
-    /// What happens.
+    /// The action to perform or the event to expect.
     pub action: Action,
 }
 
-/// Who an actor is.
+/// The initial state of an actor.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Role {
-    /// An account, with nobody there.
+pub enum ActorRole {
+    /// An account without a connection.
     Account {
         /// Localpart of the account.
         local: String,
@@ -43,64 +43,64 @@ pub enum Role {
         /// The resource that the client binds.
         resource: String,
     },
-    /// A connection on which nothing has been said.
+    /// A new connection on which nothing has been sent.
     Connection {
         /// Whether it begins with TLS (XEP-0368).
         tls: bool,
     },
-    /// A connection with TLS from the first byte, whose client shows a certificate (XEP-0178).
+    /// A direct TLS connection that presents a client certificate (XEP-0178).
     Certified(Certificate),
 }
 
-/// A certificate that a client shows.
+/// A client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
-    /// Who made it, and whether it still holds.
-    pub nature: Nature,
-    /// Localparts of those whose addresses stand in it.
+    /// Whether it is valid, forged or expired.
+    pub validity: CertificateKind,
+    /// Localparts of the JIDs in the certificate.
     pub owners: Vec<String>,
 }
 
-/// What a certificate is worth.
+/// The validity of a client certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Nature {
-    /// The authority has made it that the server trusts.
+pub enum CertificateKind {
+    /// Issued by the CA that the server trusts.
     Good,
-    /// Somebody else has made it.
+    /// Issued by an untrusted CA.
     Forged,
-    /// It was good once.
+    /// Issued by the trusted CA, but expired.
     Expired,
 }
 
-/// How closely an actor looks at what is received.
+/// How received elements are matched against a pattern.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Manner {
-    /// What is written must be there; more may be there.
+pub enum MatchMode {
+    /// The element must contain the pattern, and may contain more.
     Loosely,
-    /// Nothing more than what is written may be there.
+    /// The element must contain the pattern and nothing else.
     Exactly,
-    /// As loosely, with elements in any order.
+    /// Like `Loosely`, but the elements may arrive in any order.
     InAnyOrder,
-    /// The bytes that are written occur in the element that is received.
+    /// The raw bytes of the element must contain the pattern.
     Verbatim,
 }
 
-/// What an actor does, or what happens to an actor.
+/// An action that an actor performs, or an event that it expects.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// `is juliet@localhost/balcony`: appears, and logs in if there is a resource.
-    Appear(Role),
+    /// `is juliet@localhost/balcony`: declares the actor, and logs in if the JID has a resource.
+    Appear(ActorRole),
     /// `sends:` these bytes.
     Send(String),
     /// `receives:` these elements, and nothing before or between them.
-    Receive(Manner, String),
-    /// `receives nothing`: nothing more has been sent to this client, in answer to all that was said.
+    Receive(MatchMode, String),
+    /// `receives nothing`: the previous steps caused no further stanzas for this client.
     ReceiveNothing,
-    /// `takes whatever comes`: the same, but it does not matter what was sent.
+    /// `takes whatever comes`: discards all stanzas that the previous steps caused for this client.
     TakeWhateverComes,
-    /// `becomes available`: sends initial presence and has it back.
+    /// `becomes available`: sends initial presence and waits for its echo.
     BecomeAvailable,
-    /// `requests the roster`: and takes it; from here on the client is interested (RFC 6121 §2.2).
+    /// `requests the roster`: discards the result; the client is now an interested resource (RFC 6121 §2.2).
     RequestRoster,
     /// `and romeo are friends`: each is subscribed to the other's presence.
     Befriend(String),
@@ -116,13 +116,13 @@ pub enum Action {
     StreamEnds,
     /// `'s stream ends with <conflict/>`: a stream error, then the end of the stream and of the connection.
     StreamEndsWith(String),
-    /// `'s connection ends`: without another word.
+    /// `'s connection ends`: the connection closes without further data.
     ConnectionEnds,
-    /// `'s handshake fails`: an alert of TLS, or the end of the connection.
+    /// `'s handshake fails`: a TLS alert arrives, or the connection closes.
     HandshakeFails,
-    /// `disconnects`: without a word; the scene goes on when the server has noticed.
+    /// `disconnects`: drops the connection, and waits until the server has noticed.
     Disconnect,
-    /// `closes the stream`: and so does the server, and then both the connection.
+    /// `closes the stream`: the server must then close its stream and the connection.
     CloseStream,
     /// `logs in again`, with the same resource.
     LogInAgain,

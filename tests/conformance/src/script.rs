@@ -1,16 +1,16 @@
-//! Reads scenes: one step a line, with what is said or received indented below it.
+//! Scene parser. Each line is a step, and the XML to send or receive is indented below it.
 
 use crate::expectation;
-use crate::scene::{Action, Certificate, Manner, Nature, Role, Scene, Step};
-use crate::speech;
+use crate::scene::{Action, Certificate, MatchMode, CertificateKind, ActorRole, Scene, Step};
+use crate::template;
 
-/// What is wrong with a script.
+/// A syntax error in a script.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct ScriptError {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub line: usize,
-    /// What is wrong, and what to write.
+    /// A description of the error.
     pub problem: String,
 }
 
@@ -26,7 +26,7 @@ struct Paragraph {
 // === impl Scene ===
 
 impl Scene {
-    /// Reads a script. `name` is the name of its file, without the ending.
+    /// Parses a script. `name` is its file name without the extension.
     pub fn parse(name: &str, text: &str) -> Result<Self, ScriptError> {
         let mut scene = Self {
             name: name.to_owned(),
@@ -58,7 +58,7 @@ impl Scene {
             return Ok(());
         }
         let (actor, action) = read_step(&paragraph.head, paragraph.body)?;
-        if let Action::Appear(Role::Account { local } | Role::Client { local, .. }) = &action
+        if let Action::Appear(ActorRole::Account { local } | ActorRole::Client { local, .. }) = &action
             && !self.accounts.contains(local)
         {
             self.accounts.push(local.clone());
@@ -139,7 +139,7 @@ fn paragraphs(text: &str) -> Result<Vec<Paragraph>, ScriptError> {
     Ok(paragraphs)
 }
 
-/// The lines without the indentation of the first and without empty ones at the end.
+/// Removes the first line's indentation from all lines, and trims trailing blank lines.
 fn dedent(lines: &[&str]) -> Option<String> {
     let first = lines.iter().find(|line| !line.trim().is_empty())?;
     let indentation: String = first.chars().take_while(|c| c.is_whitespace()).collect();
@@ -150,7 +150,7 @@ fn dedent(lines: &[&str]) -> Option<String> {
     Some(dedented.join("\n").trim_end().to_owned())
 }
 
-/// A line such as `juliet sends:`, with what stands below it.
+/// Parses a line such as `juliet sends:` and its indented body.
 fn read_step(head: &str, body: Option<String>) -> Result<(&str, Action), String> {
     let Some((actor, rest)) = head
         .find([' ', '\''])
@@ -169,27 +169,27 @@ fn read_step(head: &str, body: Option<String>) -> Result<(&str, Action), String>
     Ok((actor, action))
 }
 
-/// Steps with lines below them.
+/// Parses a step that has a body.
 fn read_lines(rest: &str, body: String) -> Result<Action, String> {
     if rest == "sends:" {
-        speech::check(&body)?;
+        template::check(&body)?;
         return Ok(Action::Send(body));
     }
-    let manner = match rest {
-        "receives:" => Manner::Loosely,
-        "receives exactly:" => Manner::Exactly,
-        "receives in any order:" => Manner::InAnyOrder,
-        "receives verbatim:" => Manner::Verbatim,
+    let mode = match rest {
+        "receives:" => MatchMode::Loosely,
+        "receives exactly:" => MatchMode::Exactly,
+        "receives in any order:" => MatchMode::InAnyOrder,
+        "receives verbatim:" => MatchMode::Verbatim,
         _ => return Err(format!("{rest:?} is not a step with lines below it")),
     };
-    speech::check(&body)?;
-    if manner != Manner::Verbatim {
+    template::check(&body)?;
+    if mode != MatchMode::Verbatim {
         expectation::parse(&body).map_err(|error| format!("what is received: {error}"))?;
     }
-    Ok(Action::Receive(manner, body))
+    Ok(Action::Receive(mode, body))
 }
 
-/// Steps that fill one line.
+/// Parses a step without a body.
 fn read_line(rest: &str) -> Result<Action, String> {
     let action = match rest {
         "receives nothing" => Action::ReceiveNothing,
@@ -204,19 +204,19 @@ fn read_line(rest: &str) -> Result<Action, String> {
         "'s stream ends" => Action::StreamEnds,
         "'s connection ends" => Action::ConnectionEnds,
         "'s handshake fails" => Action::HandshakeFails,
-        "is a connection" => Action::Appear(Role::Connection { tls: false }),
-        "is a tls connection" => Action::Appear(Role::Connection { tls: true }),
+        "is a connection" => Action::Appear(ActorRole::Connection { tls: false }),
+        "is a tls connection" => Action::Appear(ActorRole::Connection { tls: true }),
         _ => return read_line_with_name(rest),
     };
     Ok(action)
 }
 
-/// Steps that end with a name.
+/// Parses a step that ends with an argument.
 fn read_line_with_name(rest: &str) -> Result<Action, String> {
     let no_step = || format!("{rest:?} is not a step");
     if let Some(certificate) = rest.strip_prefix("is a tls connection with ") {
         let certificate = read_certificate(certificate).ok_or_else(no_step)?;
-        return Ok(Action::Appear(Role::Certified(certificate)));
+        return Ok(Action::Appear(ActorRole::Certified(certificate)));
     }
     if let Some(jid) = rest.strip_prefix("is ") {
         return read_role(jid).map(Action::Appear);
@@ -240,29 +240,29 @@ fn read_line_with_name(rest: &str) -> Result<Action, String> {
 
 /// `a certificate of juliet and romeo`, `a forged certificate of juliet`, `an expired certificate of juliet`.
 fn read_certificate(text: &str) -> Option<Certificate> {
-    let (nature, owners) = text.split_once(" certificate of ")?;
-    let nature = match nature {
-        "a" => Nature::Good,
-        "a forged" => Nature::Forged,
-        "an expired" => Nature::Expired,
+    let (validity, owners) = text.split_once(" certificate of ")?;
+    let validity = match validity {
+        "a" => CertificateKind::Good,
+        "a forged" => CertificateKind::Forged,
+        "an expired" => CertificateKind::Expired,
         _ => return None,
     };
     let owners = owners.split(" and ").map(str::to_owned).collect();
-    Some(Certificate { nature, owners })
+    Some(Certificate { validity, owners })
 }
 
 /// `juliet@localhost` or `juliet@localhost/balcony`.
-fn read_role(jid: &str) -> Result<Role, String> {
+fn read_role(jid: &str) -> Result<ActorRole, String> {
     let Some((local, rest)) = jid.split_once("@localhost") else {
         return Err(format!("{jid:?} is not an address at localhost"));
     };
     let local = local.to_owned();
     match rest.strip_prefix('/') {
-        Some(resource) => Ok(Role::Client {
+        Some(resource) => Ok(ActorRole::Client {
             local,
             resource: resource.to_owned(),
         }),
-        None if rest.is_empty() => Ok(Role::Account { local }),
+        None if rest.is_empty() => Ok(ActorRole::Account { local }),
         None => Err(format!("{jid:?} is not an address at localhost")),
     }
 }
@@ -271,7 +271,7 @@ fn read_role(jid: &str) -> Result<Role, String> {
 mod tests {
     use super::*;
 
-    const PLAY: &str = "\
+    const SCRIPT: &str = "\
 # RFC 6121 §8.5.2.1.1: an example
 server:
   [router]
@@ -298,7 +298,7 @@ guest's handshake fails
 
     #[test]
     fn a_script_is_a_list_of_steps() {
-        let scene = Scene::parse("example", PLAY).unwrap();
+        let scene = Scene::parse("example", SCRIPT).unwrap();
         assert_eq!(scene.configuration, "[router]\nroster_items = 3\n");
         let variable = ("ROOKERY_AUTH_ITERATIONS".to_owned(), "5000".to_owned());
         assert_eq!(scene.environment, [variable]);
@@ -310,7 +310,7 @@ guest's handshake fails
             action,
         };
         let forged = Certificate {
-            nature: Nature::Forged,
+            validity: CertificateKind::Forged,
             owners: vec!["juliet".to_owned(), "romeo".to_owned()],
         };
         assert_eq!(scene.steps[2].line, 9);
@@ -321,7 +321,7 @@ guest's handshake fails
                 step(
                     17,
                     "visitor",
-                    Action::Receive(Manner::Exactly, "<a/>".to_owned())
+                    Action::Receive(MatchMode::Exactly, "<a/>".to_owned())
                 ),
                 step(
                     19,
@@ -329,7 +329,7 @@ guest's handshake fails
                     Action::StreamEndsWith("not-well-formed".to_owned())
                 ),
                 step(20, "juliet", Action::Befriend("romeo".to_owned())),
-                step(21, "guest", Action::Appear(Role::Certified(forged))),
+                step(21, "guest", Action::Appear(ActorRole::Certified(forged))),
                 step(22, "guest", Action::HandshakeFails),
             ]
         );

@@ -1,9 +1,9 @@
-//! Scenes that are not true have to fail, at the line that is not true.
+//! Checks that a scene with a wrong expectation fails, and reports the right line.
 
-use rookery_conformance::{Company, Scene};
+use rookery_conformance::{SceneSuite, Scene};
 
-/// Who is on stage in every scene below; the scene goes on at line 6.
-const CAST: &str = "\
+/// The actors of every scene below. The rest of each scene starts at line 6.
+const ACTORS: &str = "\
 # a scene that is not true
 
 juliet is juliet@localhost/balcony
@@ -11,8 +11,8 @@ romeo is romeo@localhost/orchard
 visitor is a tls connection
 ";
 
-/// A name, what happens, and where and why it fails.
-const UNTRUE: [(&str, &str, &str, &str); 8] = [
+/// Name, steps, expected position and expected reason of each failing scene.
+const FAILING: [(&str, &str, &str, &str); 8] = [
     (
         "attribute",
         "romeo sends:\n  <message to='juliet@localhost/balcony'/>\njuliet receives:\n  <message from='juliet@localhost'/>\n",
@@ -66,12 +66,12 @@ const UNTRUE: [(&str, &str, &str, &str); 8] = [
 
 #[tokio::test]
 async fn scenes_that_are_not_true_fail_where_they_are_not_true() {
-    let scenes = UNTRUE
+    let scenes = FAILING
         .iter()
-        .map(|(name, script, ..)| Scene::parse(name, &format!("{CAST}{script}")).unwrap())
+        .map(|(name, script, ..)| Scene::parse(name, &format!("{ACTORS}{script}")).unwrap())
         .collect();
-    let outcomes = Company::of(scenes).play().await.unwrap();
-    for (name, _, place, reason) in UNTRUE {
+    let outcomes = SceneSuite::of(scenes).play().await.unwrap();
+    for (name, _, place, reason) in FAILING {
         let outcome = outcomes.iter().find(|outcome| outcome.scene == name);
         let failure = outcome.unwrap().failure.as_deref().unwrap_or("it passed");
         assert!(failure.starts_with(place), "{name}: {failure}");

@@ -1,13 +1,13 @@
-//! Plays all scenes, or those whose names contain one of the arguments.
+//! Runs all scenes, or those whose names contain one of the arguments.
 #![expect(
     clippy::print_stdout,
-    reason = "shows how each scene went, as the test harness of Rust does"
+    reason = "prints each scene's result, like Rust's test harness"
 )]
 
 use std::path::Path;
 use std::process::ExitCode;
 
-use rookery_conformance::Company;
+use rookery_conformance::SceneSuite;
 
 fn main() -> ExitCode {
     match run() {
@@ -20,16 +20,16 @@ fn main() -> ExitCode {
     }
 }
 
-/// Whether every scene went as written.
+/// Returns whether every scene passed.
 fn run() -> std::io::Result<bool> {
     let is_filter = |argument: &String| !argument.starts_with("--");
     let filters: Vec<_> = std::env::args().skip(1).filter(is_filter).collect();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenes");
-    let company = Company::find(&folder, &filters)?;
+    let suite = SceneSuite::find(&folder, &filters)?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    let outcomes = runtime.block_on(company.play())?;
+    let outcomes = runtime.block_on(suite.play())?;
     for outcome in &outcomes {
         let result = if outcome.failure.is_some() {
             "FAILED"

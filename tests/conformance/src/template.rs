@@ -1,4 +1,4 @@
-//! What stands between braces in a script, and the names of the accounts of a scene.
+//! Expands the `{...}` placeholders in a script, and maps its account names to those on the server.
 
 use std::collections::BTreeMap;
 
@@ -8,37 +8,37 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use rookery_testkit::Server;
 use sha2::Sha256;
 
-/// What actors have noticed: the values of variables.
+/// The captured value of each variable.
 pub(crate) type Variables = BTreeMap<String, String>;
 
-/// How the accounts of one scene are called on the server.
+/// Maps the account names in a scene to unique names on the server.
 ///
 /// Each account of a script gets a suffix that no other scene has: `juliet@localhost` is
 /// `juliet-s7@localhost`.
 #[derive(Clone, Debug)]
-pub(crate) struct Names {
+pub(crate) struct AccountNames {
     pub(crate) accounts: Vec<String>,
     pub(crate) suffix: String,
 }
 
-/// A piece of a script.
+/// A literal or a placeholder in the body of a step.
 #[derive(Debug, PartialEq, Eq)]
-enum Piece<'a> {
+enum TemplatePart<'a> {
     Text(&'a str),
     Variable(&'a str),
     /// `{name argument}`
     Call(&'a str, &'a str),
 }
 
-// === impl Names ===
+// === impl AccountNames ===
 
-impl Names {
+impl AccountNames {
     /// The localpart of an account on the server.
     pub(crate) fn local(&self, local: &str) -> String {
         format!("{local}{}", self.suffix)
     }
 
-    /// Gives the accounts in a text the names that they have on the server.
+    /// Replaces the script's account names in a text with the server's.
     fn rename(&self, text: &str) -> String {
         let mut renamed = String::with_capacity(text.len());
         let mut parts = text.split('@').peekable();
@@ -54,12 +54,12 @@ impl Names {
         renamed
     }
 
-    /// Gives the accounts in a text the names that they have in the script.
+    /// Replaces the server's account names in a text with the script's.
     pub(crate) fn restore(&self, text: &str) -> String {
         text.replace(&self.suffix, "")
     }
 
-    /// The argument of `base64`: `\0` is NUL, `$juliet` a localpart, `$password` everybody's.
+    /// Expands the argument of `base64`: `\0` is NUL, `$juliet` a localpart, `$password` the shared test password.
     fn credentials(&self, text: &str) -> String {
         let text = text
             .replace("\\0", "\0")
@@ -74,7 +74,7 @@ fn is_localhost(text: &str) -> bool {
     text.eq_ignore_ascii_case("localhost")
 }
 
-/// Whether a text ends with a name, in any case, and not with a longer one.
+/// Whether a text ends with `name` as a whole word, ignoring case.
 fn ends_with(text: &str, name: &str) -> bool {
     let Some((before, end)) = text
         .len()
@@ -87,34 +87,34 @@ fn ends_with(text: &str, name: &str) -> bool {
     end.eq_ignore_ascii_case(name) && !is_longer
 }
 
-/// Whether all braces in a text are understood.
+/// Checks that all placeholders in a text are valid.
 pub(crate) fn check(text: &str) -> Result<(), String> {
-    let names = Names {
+    let names = AccountNames {
         accounts: Vec::new(),
         suffix: String::new(),
     };
     for piece in pieces(text) {
-        if let Piece::Call(name, argument) = piece {
-            // Whether somebody has noticed a variable is known when the scene is played.
+        if let TemplatePart::Call(name, argument) = piece {
+            // Undefined variables can only be detected when the scene runs.
             call(name, argument, &names, None)?;
         }
     }
     Ok(())
 }
 
-/// The bytes to send.
-pub(crate) fn spoken(text: &str, names: &Names, variables: &Variables) -> Result<Vec<u8>, String> {
+/// Expands a template into the bytes to send.
+pub(crate) fn expand(text: &str, names: &AccountNames, variables: &Variables) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     for piece in pieces(text) {
         match piece {
-            Piece::Text(text) => bytes.extend(names.rename(text).into_bytes()),
-            Piece::Variable(name) => {
+            TemplatePart::Text(text) => bytes.extend(names.rename(text).into_bytes()),
+            TemplatePart::Variable(name) => {
                 let value = variables
                     .get(name)
-                    .ok_or_else(|| format!("nobody has noticed {{{name}}}"))?;
+                    .ok_or_else(|| format!("variable {{{name}}} was never captured"))?;
                 rookery_xml::escape_attribute(value, &mut bytes);
             }
-            Piece::Call(name, argument) => {
+            TemplatePart::Call(name, argument) => {
                 bytes.extend(call(name, argument, names, Some(variables))?);
             }
         }
@@ -122,18 +122,18 @@ pub(crate) fn spoken(text: &str, names: &Names, variables: &Variables) -> Result
     Ok(bytes)
 }
 
-/// The text to expect; variables stay as they are.
-pub(crate) fn expected(text: &str, names: &Names) -> Result<String, String> {
+/// Expands a template into a pattern. Variables are left in place.
+pub(crate) fn expected(text: &str, names: &AccountNames) -> Result<String, String> {
     let mut expected = String::new();
     for piece in pieces(text) {
         match piece {
-            Piece::Text(text) => expected.push_str(&names.rename(text)),
-            Piece::Variable(name) => {
+            TemplatePart::Text(text) => expected.push_str(&names.rename(text)),
+            TemplatePart::Variable(name) => {
                 expected.push('{');
                 expected.push_str(name);
                 expected.push('}');
             }
-            Piece::Call(name, argument) => {
+            TemplatePart::Call(name, argument) => {
                 let bytes = call(name, argument, names, None)?;
                 let text = String::from_utf8(bytes).map_err(|error| error.to_string())?;
                 expected.push_str(&text);
@@ -143,23 +143,23 @@ pub(crate) fn expected(text: &str, names: &Names) -> Result<String, String> {
     Ok(expected)
 }
 
-/// Cuts a text at its braces; a brace that no lowercase letter follows is text.
-fn pieces(text: &str) -> Vec<Piece<'_>> {
+/// Splits a text into literals and placeholders. A brace starts a placeholder only before a lowercase letter.
+fn pieces(text: &str) -> Vec<TemplatePart<'_>> {
     let mut pieces = Vec::new();
     let mut rest = text;
     while let Some((before, inside, after)) = next_braces(rest) {
-        pieces.push(Piece::Text(before));
+        pieces.push(TemplatePart::Text(before));
         pieces.push(match inside.split_once(' ') {
-            Some((name, argument)) => Piece::Call(name, argument),
-            None => Piece::Variable(inside),
+            Some((name, argument)) => TemplatePart::Call(name, argument),
+            None => TemplatePart::Variable(inside),
         });
         rest = after;
     }
-    pieces.push(Piece::Text(rest));
+    pieces.push(TemplatePart::Text(rest));
     pieces
 }
 
-/// What stands before, inside and behind the next braces.
+/// Splits a text at its first placeholder into prefix, contents and suffix.
 fn next_braces(text: &str) -> Option<(&str, &str, &str)> {
     text.match_indices('{').find_map(|(at, _)| {
         let (before, braces) = text.split_at_checked(at)?;
@@ -172,7 +172,7 @@ fn next_braces(text: &str) -> Option<(&str, &str, &str)> {
 fn call(
     name: &str,
     argument: &str,
-    names: &Names,
+    names: &AccountNames,
     variables: Option<&Variables>,
 ) -> Result<Vec<u8>, String> {
     let problem = || format!("{{{name} {argument}}} is not understood");
@@ -193,7 +193,7 @@ fn call(
             };
             let token = variables
                 .get(variable)
-                .ok_or_else(|| format!("nobody has noticed {{{variable}}}"))?;
+                .ok_or_else(|| format!("{{{variable}}} was never captured"))?;
             let local = names.credentials(local);
             Ok(STANDARD.encode(hashed(&local, token)).into_bytes())
         }
@@ -202,7 +202,7 @@ fn call(
     }
 }
 
-/// What a client says that logs in with a token and without channel binding
+/// Builds the initial response for a token login without channel binding
 /// (draft-schmaus-kitten-sasl-ht-09).
 fn hashed(local: &str, token: &str) -> Vec<u8> {
     let mut hash = hmac(token);
@@ -223,8 +223,8 @@ fn hmac(key: &str) -> Hmac<Sha256> {
 mod tests {
     use super::*;
 
-    fn names() -> Names {
-        Names {
+    fn names() -> AccountNames {
+        AccountNames {
             accounts: vec!["juliet".to_owned(), "romeo".to_owned()],
             suffix: "-s1".to_owned(),
         }
@@ -246,14 +246,14 @@ mod tests {
     #[test]
     fn braces_are_bytes_repetitions_credentials_and_variables() {
         let variables = Variables::from([("x".to_owned(), "<'>".to_owned())]);
-        let say = |text| spoken(text, &names(), &variables).unwrap();
-        assert_eq!(say("a{bytes 00 FF}b"), b"a\0\xffb");
-        assert_eq!(say("{repeat 3 ab}"), b"ababab");
-        assert_eq!(say("{x}"), b"&lt;&apos;&gt;");
-        assert_eq!(say("{ \"json\": {1} }"), b"{ \"json\": {1} }");
+        let send = |text| expand(text, &names(), &variables).unwrap();
+        assert_eq!(send("a{bytes 00 FF}b"), b"a\0\xffb");
+        assert_eq!(send("{repeat 3 ab}"), b"ababab");
+        assert_eq!(send("{x}"), b"&lt;&apos;&gt;");
+        assert_eq!(send("{ \"json\": {1} }"), b"{ \"json\": {1} }");
         let credentials = STANDARD.encode(format!("\0romeo-s1\0{}", Server::PASSWORD));
-        assert_eq!(say(r"{base64 \0$romeo\0$password}"), credentials.as_bytes());
-        assert!(spoken("{y}", &names(), &variables).is_err());
+        assert_eq!(send(r"{base64 \0$romeo\0$password}"), credentials.as_bytes());
+        assert!(expand("{y}", &names(), &variables).is_err());
         assert!(check("{sing a}").is_err() && check("{bytes 0G}").is_err());
         assert_eq!(expected("<a b='{y}'/>", &names()).unwrap(), "<a b='{y}'/>");
     }

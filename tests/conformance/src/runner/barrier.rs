@@ -1,25 +1,25 @@
-//! Waits until nothing is on its way any more, without waiting for time.
+//! A barrier that waits until no stanza is in flight, without sleeping.
 
 use std::collections::BTreeMap;
 
 use rookery_xml::Element;
 
-use crate::actor::Attention;
-use crate::mishap::Mishap;
+use crate::actor::Disposition;
+use crate::error::StepError;
 
-use super::{HOST, STAGE, Stage};
+use super::{HOST, ID_PREFIX, SceneRunner};
 
-/// How often everybody asks everybody. What somebody says can cause at most this many things, each caused by
-/// the one before: a presence is broadcast, makes a probe, which is answered.
+/// Number of barrier rounds. It is the longest causal chain of stanzas: a presence is broadcast, which triggers
+/// a probe, which is answered.
 const ROUNDS: usize = 3;
 
-impl Stage<'_> {
-    /// Everybody who is logged in asks every account and everybody else, several times over. When all are
-    /// answered, everything that was caused by what was said before has arrived.
-    pub(super) async fn everybody_asks(&mut self) -> Result<(), Mishap> {
+impl SceneRunner<'_> {
+    /// Waits until every stanza caused by earlier steps has arrived. In each round, every logged-in client pings
+    /// every account and sends a marker message to every client.
+    pub(super) async fn barrier(&mut self) -> Result<(), StepError> {
         for _ in 0..ROUNDS {
             self.round += 1;
-            let mark = format!("{STAGE}{}-", self.round);
+            let mark = format!("{ID_PREFIX}{}-", self.round);
             let present: Vec<_> = self
                 .actors
                 .iter()
@@ -33,96 +33,96 @@ impl Stage<'_> {
                 .chain([HOST.to_owned()])
                 .collect();
             for (name, _) in &present {
-                let questions = questions(&mark, &accounts, &present);
-                // Whoever is gone shows it when listened to.
-                drop(self.say(name, questions.as_bytes()).await);
+                let stanzas = barrier_stanzas(&mark, &accounts, &present);
+                // A closed connection is detected by the next read.
+                drop(self.send(name, stanzas.as_bytes()).await);
             }
-            // How many messages each client has yet to get.
+            // Number of marker messages that each client still expects.
             let clients = present.iter().map(|(_, jid)| (jid.clone(), present.len()));
             let mut messages: BTreeMap<String, usize> = clients.collect();
             for (name, jid) in &present {
                 let answers = accounts.len();
-                self.hear_answers(name, jid, &mark, answers, &mut messages)
+                self.await_pings(name, jid, &mark, answers, &mut messages)
                     .await?;
             }
             for (name, jid) in &present {
-                self.hear_messages(name, jid, &mark, &mut messages).await?;
+                self.await_markers(name, jid, &mark, &mut messages).await?;
             }
         }
         Ok(())
     }
 
-    /// Listens until all accounts have answered. A message that its client is not to have has come back by
-    /// then: its account was asked after it.
-    async fn hear_answers(
+    /// Reads until all accounts have answered the ping. Any undeliverable marker has bounced by then, because
+    /// the ping was sent after it.
+    async fn await_pings(
         &mut self,
         name: &str,
         jid: &str,
         mark: &str,
         mut answers: usize,
         messages: &mut BTreeMap<String, usize>,
-    ) -> Result<(), Mishap> {
+    ) -> Result<(), StepError> {
         let is_last = |element: &Element| {
             if !is_of_round(element, mark) {
-                return attention(element);
+                return disposition(element);
             }
             match element.name() {
                 "message" => count_message(element, jid, messages),
                 _ => answers -= 1,
             }
             if answers == 0 {
-                Attention::Done
+                Disposition::Done
             } else {
-                Attention::Drop
+                Disposition::Drop
             }
         };
-        self.actor(name)?.listen_for(is_last).await
+        self.actor(name)?.read_until(is_last).await
     }
 
-    /// Listens until the client has all messages that did not come back.
-    async fn hear_messages(
+    /// Reads until the client has received all markers that did not bounce.
+    async fn await_markers(
         &mut self,
         name: &str,
         jid: &str,
         mark: &str,
         messages: &mut BTreeMap<String, usize>,
-    ) -> Result<(), Mishap> {
+    ) -> Result<(), StepError> {
         let has_all = |messages: &BTreeMap<String, usize>| messages.get(jid) == Some(&0);
         if has_all(messages) {
             return Ok(());
         }
         let is_last = |element: &Element| {
             if !is_of_round(element, mark) {
-                return attention(element);
+                return disposition(element);
             }
             count_message(element, jid, messages);
             if has_all(messages) {
-                Attention::Done
+                Disposition::Done
             } else {
-                Attention::Drop
+                Disposition::Drop
             }
         };
-        self.actor(name)?.listen_for(is_last).await
+        self.actor(name)?.read_until(is_last).await
     }
 }
 
-/// Whether it is a message or an answer of this round.
+/// Whether the element is a marker or a ping response of this round.
 fn is_of_round(element: &Element, mark: &str) -> bool {
     let id = element.attribute("id").unwrap_or_default();
     id.starts_with(mark) && element.attribute("type") != Some("get")
 }
 
-/// What is done with anything else: the scene does not see what other rounds brought.
-fn attention(element: &Element) -> Attention {
+/// Drops leftovers of other rounds, and keeps all other elements for the scene.
+fn disposition(element: &Element) -> Disposition {
     let id = element.attribute("id").unwrap_or_default();
-    if id.starts_with(STAGE) {
-        Attention::Drop
+    if id.starts_with(ID_PREFIX) {
+        Disposition::Drop
     } else {
-        Attention::Keep
+        Disposition::Keep
     }
 }
 
-/// A message has come to `jid`: one that it has to get, or one that came back from where it does not arrive.
+/// Counts a marker that `jid` received: for `jid` itself, or for the original recipient if it bounced.
 fn count_message(message: &Element, jid: &str, messages: &mut BTreeMap<String, usize>) {
     let arrives = match message.attribute("type") {
         Some("error") => message.attribute("from").unwrap_or_default(),
@@ -133,8 +133,8 @@ fn count_message(message: &Element, jid: &str, messages: &mut BTreeMap<String, u
     }
 }
 
-/// A message to each client, and an IQ to each account.
-fn questions(mark: &str, accounts: &[String], present: &[(String, String)]) -> String {
+/// Builds a marker message for each client and a ping for each account.
+fn barrier_stanzas(mark: &str, accounts: &[String], present: &[(String, String)]) -> String {
     let ping = "<ping xmlns='urn:xmpp:ping'/>";
     let to_account = |(index, jid): (usize, &String)| {
         format!("<iq type='get' id='{mark}{index}' to='{jid}'>{ping}</iq>")

@@ -1,4 +1,4 @@
-//! Plays many scenes: finds them, starts a server for each configuration, and reports.
+//! Loads scenes, starts one server for each configuration, runs the scenes and collects the results.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -8,17 +8,17 @@ use futures_util::StreamExt as _;
 use futures_util::stream;
 use rookery_testkit::{Options, Server};
 
-use crate::authorities::Authorities;
-use crate::mishap::Failure;
+use crate::authorities::ClientAuthorities;
+use crate::error::SceneFailure;
 use crate::scene::Scene;
-use crate::stage::{Endpoint, Stage};
+use crate::runner::{Endpoint, SceneRunner};
 
-/// How many servers are there at once, and how many scenes are played on each.
-const SERVERS: usize = 3;
-const STAGES: usize = 12;
+/// Maximum number of concurrent servers, and of concurrent scenes on each.
+const MAX_SERVERS: usize = 3;
+const SCENES_PER_SERVER: usize = 12;
 /// How many lines of the server's log a failure shows.
 const LOG_LINES: usize = 10;
-/// What every server gets: passwords that are quick to check, and patience with many clients from one address.
+/// Settings for every server: cheap password hashing, and high limits for many clients from one address.
 const ENVIRONMENT: [(&str, &str); 5] = [
     ("ROOKERY_LOG_LEVEL", "warn"),
     ("ROOKERY_AUTH_ITERATIONS", "4096"),
@@ -27,31 +27,31 @@ const ENVIRONMENT: [(&str, &str); 5] = [
     ("ROOKERY_STREAM_CLOSE_TIMEOUT_SECONDS", "2"),
 ];
 
-/// Scenes to play.
+/// A set of scenes to run.
 #[derive(Debug, Default)]
-pub struct Company {
+pub struct SceneSuite {
     scenes: Vec<Scene>,
 }
 
-/// How a scene went.
+/// The result of one scene.
 #[derive(Debug)]
-pub struct Outcome {
+pub struct SceneResult {
     /// The name of the scene.
     pub scene: String,
-    /// What went wrong, to be read by people.
+    /// The failure report, if the scene failed.
     pub failure: Option<String>,
 }
 
 /// The configuration and environment of a server.
-type Setting = (String, Vec<(String, String)>);
+type ServerSetup = (String, Vec<(String, String)>);
 
-// === impl Company ===
+// === impl SceneSuite ===
 
-impl Company {
+impl SceneSuite {
     /// Reads the scenes of a folder whose names contain one of the filters, or all if there are none.
     ///
     /// # Errors
-    /// What cannot be read, and scripts that are no scripts.
+    /// A file cannot be read, or is not a valid script.
     pub fn find(folder: &Path, filters: &[String]) -> io::Result<Self> {
         let mut scenes = Vec::new();
         for entry in std::fs::read_dir(folder)? {
@@ -70,7 +70,7 @@ impl Company {
         Ok(Self { scenes })
     }
 
-    /// A company that plays these scenes.
+    /// Creates a suite from these scenes.
     pub fn of(scenes: Vec<Scene>) -> Self {
         Self { scenes }
     }
@@ -80,12 +80,12 @@ impl Company {
         self.scenes
     }
 
-    /// Plays all scenes.
+    /// Runs all scenes.
     ///
     /// # Errors
-    /// A server that does not start.
-    pub async fn play(&self) -> io::Result<Vec<Outcome>> {
-        let mut groups: BTreeMap<Setting, Vec<(String, &Scene)>> = BTreeMap::new();
+    /// A server does not start.
+    pub async fn play(&self) -> io::Result<Vec<SceneResult>> {
+        let mut groups: BTreeMap<ServerSetup, Vec<(String, &Scene)>> = BTreeMap::new();
         let are_many = rookery_testkit::nodes() > 1;
         let scenes = self.scenes.iter().enumerate();
         for (number, scene) in scenes.filter(|(_, scene)| !(are_many && scene.one_node)) {
@@ -95,9 +95,9 @@ impl Company {
         }
         let plays = groups
             .iter()
-            .map(|(setting, scenes)| play_group(setting, scenes));
+            .map(|(setting, scenes)| run_group(setting, scenes));
         let played: Vec<_> = stream::iter(plays)
-            .buffer_unordered(SERVERS)
+            .buffer_unordered(MAX_SERVERS)
             .collect()
             .await;
         let mut outcomes = Vec::new();
@@ -109,11 +109,11 @@ impl Company {
     }
 }
 
-/// Plays the scenes that share a server.
-async fn play_group(
-    (extra, variables): &Setting,
+/// Runs the scenes that share a server.
+async fn run_group(
+    (extra, variables): &ServerSetup,
     scenes: &[(String, &Scene)],
-) -> io::Result<Vec<Outcome>> {
+) -> io::Result<Vec<SceneResult>> {
     let environment = ENVIRONMENT
         .iter()
         .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
@@ -127,7 +127,7 @@ async fn play_group(
         })
         .chain(["stagehand".to_owned()])
         .collect();
-    let authorities = Authorities::asked_for(extra)?;
+    let authorities = ClientAuthorities::if_needed(extra)?;
     let extra = match &authorities {
         Some(authorities) => authorities.configure(extra),
         None => extra.clone(),
@@ -146,27 +146,27 @@ async fn play_group(
         authority: std::fs::read(server.data().join("tls/ca.pem"))?,
     };
     let plays = stream::iter(scenes).map(|(suffix, scene)| {
-        let mut stage = Stage::new(&endpoint, &trust, &scene.accounts, suffix);
+        let mut runner = SceneRunner::new(&endpoint, &trust, &scene.accounts, suffix);
         if let Some(authorities) = &authorities {
-            stage.certify(authorities);
+            runner.set_authorities(authorities);
         }
-        play_scene(&server, stage, scene)
+        run_scene(&server, runner, scene)
     });
-    Ok(plays.buffer_unordered(STAGES).collect().await)
+    Ok(plays.buffer_unordered(SCENES_PER_SERVER).collect().await)
 }
 
-async fn play_scene(server: &Server, mut stage: Stage<'_>, scene: &Scene) -> Outcome {
-    let failure = stage.play(scene).await.err();
-    let show = |failure: Failure| {
+async fn run_scene(server: &Server, mut runner: SceneRunner<'_>, scene: &Scene) -> SceneResult {
+    let failure = runner.play(scene).await.err();
+    let show = |failure: SceneFailure| {
         let log = server.log();
         let lines: Vec<_> = log.lines().rev().take(LOG_LINES).collect();
         let log: Vec<_> = lines.into_iter().rev().collect();
-        stage.restore(&format!(
+        runner.restore(&format!(
             "{failure}\n  the server's log:\n    {}",
             log.join("\n    ")
         ))
     };
-    Outcome {
+    SceneResult {
         scene: scene.name.clone(),
         failure: failure.map(show),
     }
