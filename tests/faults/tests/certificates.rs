@@ -1,5 +1,5 @@
-//! Certificates change while the server runs, as Kubernetes changes them: a folder of links whose `..data`
-//! link is swapped.
+//! Certificate rotation on a running server, as Kubernetes does it: by swapping the `..data` symlink of a
+//! mounted directory.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,14 +11,14 @@ use tempfile::TempDir;
 const RELOADED: &str = "rookery_tls_certificate_reloads_total{result=\"ok\"}";
 const REFUSED: &str = "rookery_tls_certificate_reloads_total{result=\"error\"}";
 
-/// A mounted secret.
-struct Secret {
+/// A directory laid out like a mounted Kubernetes secret.
+struct SecretMount {
     mount: TempDir,
 }
 
-// === impl Secret ===
+// === impl SecretMount ===
 
-impl Secret {
+impl SecretMount {
     fn mount(first: &Issued) -> Self {
         let mount = tempfile::tempdir().unwrap();
         for name in ["tls.crt", "tls.key"] {
@@ -29,7 +29,7 @@ impl Secret {
         secret
     }
 
-    /// Swaps the contents in one step.
+    /// Replaces the contents atomically.
     fn update(&self, version: &str, certificate: &str, key: &str) {
         let mount = self.mount.path();
         fs::create_dir(mount.join(version)).unwrap();
@@ -65,7 +65,7 @@ async fn is_trusted(server: &Server, authority: &Authority) -> bool {
 #[tokio::test]
 async fn a_new_certificate_is_shown_to_who_comes_and_nobody_has_to_leave() {
     let [old, new] = ["Old", "New"].map(|name| Authority::new(name).unwrap());
-    let secret = Secret::mount(&old.issue("localhost").unwrap());
+    let secret = SecretMount::mount(&old.issue("localhost").unwrap());
     let server = Server::start(secret.options()).await.unwrap();
     let mut before = log_in(&server, &old.trust(&[]).unwrap(), "before")
         .await
@@ -92,7 +92,7 @@ async fn a_bad_certificate_is_refused_and_the_one_in_use_stays() {
     let authority = Authority::new("Ours").unwrap();
     let first = authority.issue("localhost").unwrap();
     let second = authority.issue("localhost").unwrap();
-    let secret = Secret::mount(&first);
+    let secret = SecretMount::mount(&first);
     let server = Server::start(secret.options()).await.unwrap();
     let mut before = log_in(&server, &authority.trust(&[]).unwrap(), "before")
         .await

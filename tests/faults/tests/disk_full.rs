@@ -1,7 +1,7 @@
-//! The disk is full: who sends what cannot be kept is told so, everything else goes on, and with room it
-//! all works again.
+//! Full disk: senders of messages that cannot be stored get an error, other traffic is unaffected, and the
+//! server recovers once space is freed.
 //!
-//! The server runs with mounts of its own, and a small file system in memory as its disk.
+//! The server runs in its own mount namespace, with a small tmpfs as its disk.
 
 use std::fs;
 use std::path::PathBuf;
@@ -11,21 +11,21 @@ use rookery_testkit::{Authority, Client, Options, Server};
 use rookery_xml::Element;
 use tokio::time::{sleep, timeout};
 
-use crate::stage::{condition, number, text};
+use crate::support::{condition, number, text};
 
-/// Mounts a disk of this size over the folder of the data, with the same contents, and becomes the server.
+/// Mounts a 10 MiB tmpfs with the same contents over the data directory, then executes the server.
 const SCRIPT: &str = "data=$1; shift; mkdir \"$data.disk\"
 mount -t tmpfs -o size=10m rookery \"$data.disk\"
 cp -a \"$data/.\" \"$data.disk\"
 mount --move \"$data.disk\" \"$data\"
 exec \"$@\"";
 
-/// What is taken away later, so that there is room again: as much as the log of the store may hold, since
-/// that has to go into the store before it is written anew.
-const BALLAST: usize = 4 << 20;
+/// Size of the file that is deleted later to free space. It equals the maximum size of the store's write-ahead
+/// log, which must be checkpointed before it is reused.
+const FILLER_BYTES: usize = 4 << 20;
 
-/// The bytes of a message. The log tries whether it can write with more than that, so it is not well while these are refused.
-const MESSAGE: usize = 12_000;
+/// Message size in bytes. The message log's write probe is larger, so the log stays down while messages fail.
+const MESSAGE_BYTES: usize = 12_000;
 
 /// A server on a small disk.
 struct SmallDisk {
@@ -70,8 +70,8 @@ impl SmallDisk {
         }
     }
 
-    /// A file that takes up room on the server's disk, as the server sees it.
-    fn ballast(&self) -> PathBuf {
+    /// Path of the filler file, through the server's mount namespace.
+    fn filler(&self) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.server.pid()));
         let data = self.server.data().strip_prefix("/").unwrap();
         root.join(data).join("ballast")
@@ -93,9 +93,9 @@ fn is_root() -> bool {
     status.lines().any(|line| line.starts_with("Uid:\t0\t"))
 }
 
-/// Sends a message to somebody who is away, and gives the error when it is not kept.
-async fn keep(client: &mut Client, number: u64) -> Option<Element> {
-    let body = text(number, MESSAGE);
+/// Sends a message to an offline user. Returns the error if the server cannot store it.
+async fn send_offline(client: &mut Client, number: u64) -> Option<Element> {
+    let body = text(number, MESSAGE_BYTES);
     client.tell("mercutio@localhost", &body).await.unwrap();
     let question =
         "<iq to='mercutio@localhost' type='get' id='q'><ping xmlns='urn:xmpp:ping'/></iq>";
@@ -113,7 +113,7 @@ async fn keep(client: &mut Client, number: u64) -> Option<Element> {
     }
 }
 
-/// Adds a contact, and says whether it was added.
+/// Adds a roster item, and returns whether that succeeded.
 async fn add_contact(client: &mut Client, number: u64) -> bool {
     let request = format!(
         "<iq type='set' id='set'><query xmlns='jabber:iq:roster'>\
@@ -134,15 +134,15 @@ async fn add_contact(client: &mut Client, number: u64) -> bool {
 #[tokio::test]
 async fn a_full_disk_is_told_to_senders_and_to_nobody_else() {
     let disk = SmallDisk::start().await;
-    fs::write(disk.ballast(), vec![1; BALLAST]).unwrap();
+    fs::write(disk.filler(), vec![1; FILLER_BYTES]).unwrap();
     let mut romeo = disk.available("romeo").await;
     let mut juliet = disk.available("juliet").await;
 
-    // The store may find some room again, so it is filled until the server has been unable to write for long.
+    // The store may reclaim some space, so keep writing until its readiness gate closes.
     let (mut kept, up) = (Vec::new(), "rookery_ready{gate=\"store\"}");
     let fill = async {
         for number in 1.. {
-            let Some(error) = keep(&mut romeo, number).await else {
+            let Some(error) = send_offline(&mut romeo, number).await else {
                 kept.push(number);
                 continue;
             };
@@ -158,22 +158,22 @@ async fn a_full_disk_is_told_to_senders_and_to_nobody_else() {
     let log = disk.server.log();
     assert!(log.contains("the message log cannot write"), "{log}");
 
-    // What is not kept works as before.
+    // Stanzas that are not stored are still delivered.
     let headline = "<message to='juliet@localhost' type='headline'><body>News</body></message>";
     romeo.send(headline).await.unwrap();
     juliet.hear().await.unwrap();
-    // The rest of the room takes a few small changes at most.
+    // The remaining space holds a few roster changes at most.
     let mut contacts = 0;
     while add_contact(&mut juliet, contacts).await {
         contacts += 1;
     }
-    // Who comes now can log in.
+    // New logins still succeed.
     let mut romeo = disk.available("romeo").await;
 
-    // With room the store recovers by itself.
-    fs::remove_file(disk.ballast()).unwrap();
+    // The store recovers by itself once space is freed.
+    fs::remove_file(disk.filler()).unwrap();
     for number in 1_000_000.. {
-        if keep(&mut romeo, number).await.is_none() {
+        if send_offline(&mut romeo, number).await.is_none() {
             kept.push(number);
             break;
         }
@@ -182,9 +182,9 @@ async fn a_full_disk_is_told_to_senders_and_to_nobody_else() {
     assert!(add_contact(&mut juliet, contacts).await);
 
     let mut mercutio = disk.available("mercutio").await;
-    let mut heard = Vec::new();
-    while heard.last() != kept.last() {
-        heard.push(number(&mercutio.hear().await.unwrap()));
+    let mut received = Vec::new();
+    while received.last() != kept.last() {
+        received.push(number(&mercutio.hear().await.unwrap()));
     }
-    assert_eq!(heard, kept);
+    assert_eq!(received, kept);
 }

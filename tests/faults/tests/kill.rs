@@ -1,8 +1,8 @@
-//! `kill -9` under load: the next server has everything that clients were told.
+//! `kill -9` under load: every confirmed write is present after the restart.
 
 use rookery_testkit::Server;
 
-use crate::workload::{self, Confirmed};
+use crate::workload::{self, ConfirmedLog};
 
 /// How often the server is killed.
 const ROUNDS: usize = 8;
@@ -10,13 +10,13 @@ const ROUNDS: usize = 8;
 #[tokio::test]
 async fn everything_that_clients_were_told_survives_kill_9() {
     let mut server = Server::start(workload::options()).await.unwrap();
-    let confirmed = Confirmed::default();
+    let confirmed = ConfirmedLog::default();
     for round in 0..ROUNDS {
-        // The moment of the kill differs from round to round, and with what the machine does.
+        // The time of the kill varies with the round and with machine load.
         confirmed.work(&mut server, 5 + round * 37 % 150).await;
         server.restart().await.unwrap();
         confirmed.assert_all_there(&server).await;
     }
     let count = confirmed.count();
-    assert!(count > 1000, "{count} is not much");
+    assert!(count > 1000, "only {count} writes");
 }

@@ -1,11 +1,11 @@
-//! However clients leave, nothing of them is left behind.
+//! Client disconnects of every kind must leak no connection, session or message.
 
 use std::time::Duration;
 
 use rookery_testkit::{Client, Server};
 use tokio::time::Instant;
 
-use crate::stage::{available, log_in_direct, with_accounts};
+use crate::support::{available, log_in_direct, with_accounts};
 
 const STARTTLS: &str = "rookery_connections{listener=\"c2s\"}";
 const DIRECT_TLS: &str = "rookery_connections{listener=\"c2s_tls\"}";
@@ -34,9 +34,9 @@ async fn nothing_is_left_of_clients_that_left_in_whatever_way() {
     }
     assert_eq!(server.get("/readyz").await.unwrap().0, 200);
 
-    for (way, mut client) in clients.into_iter().enumerate() {
+    for (method, mut client) in clients.into_iter().enumerate() {
         client.tell("user0@localhost", "farewell").await.unwrap();
-        leave(&server, client, way).await;
+        leave(&server, client, method).await;
     }
     stranger.abort();
     for name in &names {
@@ -54,9 +54,9 @@ async fn nothing_is_left_of_clients_that_left_in_whatever_way() {
     assert_eq!(server.get("/readyz").await.unwrap().0, 200);
 }
 
-/// Leaves in one of six ways.
-async fn leave(server: &Server, mut client: Client, way: usize) {
-    match way % 6 {
+/// Disconnects by one of six methods.
+async fn leave(server: &Server, mut client: Client, method: usize) {
+    match method % 6 {
         0 => client.log_out().await.unwrap(),
         1 => client.abort(),
         2 => {
@@ -77,7 +77,7 @@ async fn leave(server: &Server, mut client: Client, way: usize) {
         }
         // A second session takes the resource, and leaves.
         _ => {
-            let user = format!("user{way}");
+            let user = format!("user{method}");
             let second = server.log_in(&user, "here").await.unwrap();
             client.log_out().await.unwrap();
             second.log_out().await.unwrap();
@@ -85,7 +85,7 @@ async fn leave(server: &Server, mut client: Client, way: usize) {
     }
 }
 
-/// Leaves without waiting for the resource that it has asked for.
+/// Disconnects without waiting for the bind result.
 async fn leave_while_binding(server: &Server, user: &str) {
     let mut client = Client::connect(server.c2s).await.unwrap();
     client.open("localhost").await.unwrap();
@@ -125,7 +125,7 @@ async fn assert_accounted_for(server: &Server) {
         if accepted >= 12.0 && (accepted - settled).abs() < 0.5 {
             return;
         }
-        // What waits for the store is counted once a second.
+        // Messages that wait for the store are counted only once a second.
         assert!(Instant::now() < deadline, "{accepted} {settled}");
         tokio::time::sleep(Duration::from_millis(100)).await;
     }

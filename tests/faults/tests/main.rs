@@ -1,5 +1,5 @@
-//! What befalls a server process, and what its clients notice: kills, a full disk and a read-only one, a client that does not
-//! read, certificates that change, a load balancer in front, the order to end.
+//! Fault injection against a real server process: kills, full and read-only disks, slow readers, certificate
+//! rotation, load balancers and graceful shutdown.
 
 #![cfg(test)]
 
@@ -15,6 +15,6 @@ mod read_only;
 mod rooms;
 mod shutdown;
 mod slow_reader;
-mod stage;
+mod support;
 mod systemd;
 mod workload;

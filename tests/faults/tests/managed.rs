@@ -1,4 +1,4 @@
-//! A client with stream management (XEP-0198), and the connection that it loses.
+//! A test client that enables stream management (XEP-0198) and can resume its stream.
 
 use rookery_testkit::{Client, ClientError, Received, Server, Trust};
 use rookery_xml::Element;
@@ -7,27 +7,27 @@ use rookery_xml::Element;
 pub(crate) const SM: &str = "urn:xmpp:sm:3";
 
 /// A client with stream management.
-pub(crate) struct Managed {
+pub(crate) struct SmClient {
     pub(crate) client: Client,
     pub(crate) id: String,
-    /// What it has received of what counts.
+    /// Number of stanzas received: the client's `h`.
     pub(crate) received: u32,
 }
 
-/// What a stream can be resumed by: its id, and how much of what counts has come.
-pub(crate) type Former = (String, u32);
+/// The stream id and the client's `h`, as needed for `<resume/>`.
+pub(crate) type ResumeState = (String, u32);
 
-/// What came of a try to resume a stream.
-pub(crate) enum Return {
-    /// It goes on. So much of what the client sent has arrived.
-    Resumed(Managed, u64),
-    /// It does not, and another one has begun.
-    Anew(Managed),
+/// The result of a resumption attempt.
+pub(crate) enum ResumeOutcome {
+    /// The stream was resumed, with the server's `h`.
+    Resumed(SmClient, u64),
+    /// Resumption failed, and a new session was started.
+    NewSession(SmClient),
 }
 
-// === impl Managed ===
+// === impl SmClient ===
 
-impl Managed {
+impl SmClient {
     /// Logs in and enables stream management.
     pub(crate) async fn log_in(
         server: &Server,
@@ -51,15 +51,15 @@ impl Managed {
         })
     }
 
-    /// Resumes a stream on another connection, or begins anew.
-    pub(crate) async fn come_back(
+    /// Resumes a stream on a new connection, or starts a new session if that fails.
+    pub(crate) async fn resume(
         server: &Server,
         trust: &Trust,
         name: &str,
-        former: Former,
-    ) -> Result<Return, ClientError> {
+        previous: ResumeState,
+    ) -> Result<ResumeOutcome, ClientError> {
         let mut client = authenticated(server, trust, name).await?;
-        let (id, received) = former;
+        let (id, received) = previous;
         client
             .send(format!(
                 "<resume xmlns='{SM}' previd='{id}' h='{received}'/>"
@@ -72,20 +72,20 @@ impl Managed {
                 id,
                 received,
             };
-            return Ok(Return::Resumed(managed, count(&answer)));
+            return Ok(ResumeOutcome::Resumed(managed, count(&answer)));
         }
         if !answer.is("failed", SM) {
-            // Such as that the server ends.
+            // For example, a stream error because the server is shutting down.
             return Err(ClientError::Unexpected {
                 expected: "an answer to <resume/>",
                 received: Box::new(Received::Element(answer)),
             });
         }
         client.bind("here").await?;
-        Ok(Return::Anew(Self::enable(client).await?))
+        Ok(ResumeOutcome::NewSession(Self::enable(client).await?))
     }
 
-    /// The next stanza or answer. Stanzas are counted.
+    /// Receives the next element, and counts it if it is a stanza.
     pub(crate) async fn next(&mut self) -> Result<Element, ClientError> {
         let element = self.client.element().await?;
         if element.namespace() == "jabber:client" {
@@ -106,18 +106,18 @@ impl Managed {
             .await
     }
 
-    /// What it could be resumed by.
-    pub(crate) fn former(&self) -> Former {
+    /// Returns the state needed to resume this stream.
+    pub(crate) fn resume_state(&self) -> ResumeState {
         (self.id.clone(), self.received)
     }
 }
 
-/// The count in an answer.
+/// The `h` attribute of `<a/>` or `<resumed/>`.
 pub(crate) fn count(answer: &Element) -> u64 {
     answer.attribute("h").unwrap().parse().unwrap()
 }
 
-/// A client before it binds a resource or resumes a stream.
+/// Connects and authenticates, without binding or resuming.
 async fn authenticated(server: &Server, trust: &Trust, name: &str) -> Result<Client, ClientError> {
     let mut client = Client::connect(server.c2s).await?;
     client.open("localhost").await?;

@@ -1,11 +1,11 @@
-//! Power fails under load: the next server has everything that clients were told.
+//! Power loss under load: every confirmed write is present after the restart.
 
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 
 use rookery_testkit::{Disk, Options, Server, Survivors};
 
-use crate::workload::{self, Confirmed};
+use crate::workload::{self, ConfirmedLog};
 
 /// How often power fails.
 const ROUNDS: usize = 6;
@@ -19,7 +19,7 @@ async fn everything_that_clients_were_told_survives_a_loss_of_power() {
         ..workload::options()
     };
     let mut server = Server::start(options).await.unwrap();
-    let confirmed = Confirmed::default();
+    let confirmed = ConfirmedLog::default();
     let secret = fs::read(disk.seen().join("secret")).unwrap();
     for round in 0..ROUNDS {
         confirmed.work(&mut server, 5 + round * 37 % 150).await;
@@ -35,5 +35,5 @@ async fn everything_that_clients_were_told_survives_a_loss_of_power() {
         confirmed.assert_all_there(&server).await;
     }
     let count = confirmed.count();
-    assert!(count > 500, "{count} is not much");
+    assert!(count > 500, "only {count} writes");
 }

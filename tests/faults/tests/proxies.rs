@@ -1,5 +1,4 @@
-//! A load balancer in front of the server, which says with the PROXY protocol whom it speaks for: limits and
-//! logs are about the client behind it.
+//! Behind a load balancer that uses the PROXY protocol, limits and logs apply to the client's own address.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -8,7 +7,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::stage::log_in_direct;
+use crate::support::log_in_direct;
 
 const TRUSTING: &str = "
 [listener.c2s.proxy_protocol]
@@ -35,7 +34,7 @@ fn version_1(client: [u8; 4]) -> Vec<u8> {
     format!("PROXY TCP4 {client} 198.51.100.1 40000 5222\r\n").into_bytes()
 }
 
-/// With a name that the client has asked for, which the server has no use for.
+/// A version 2 header with an authority (host name) TLV, which the server ignores.
 fn version_2(client: [u8; 4]) -> Vec<u8> {
     let (start, name) = (b"\r\n\r\n\0\r\nQUIT\n\x21\x11", b"\x02\0\x09localhost");
     let addresses = [&client[..], &[198, 51, 100, 1], &[0x9c, 0x40, 0x14, 0x67]].concat();
@@ -43,14 +42,14 @@ fn version_2(client: [u8; 4]) -> Vec<u8> {
     [&start[..], &[0, length], &addresses, name].concat()
 }
 
-/// Passes connections on to a server, until it is dropped.
+/// A TCP proxy to the server that runs until it is dropped.
 struct Balancer {
     address: SocketAddr,
     _tasks: JoinSet<()>,
 }
 
 impl Balancer {
-    /// One that puts this header before each connection.
+    /// Starts a proxy that prepends this header to each connection.
     async fn start(server: SocketAddr, header: Vec<u8>) -> Self {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let address = listener.local_addr().unwrap();

@@ -1,18 +1,18 @@
-//! The disk becomes read-only while the server runs, as after an error of its file system: who sends what has to be kept
-//! is told so, everybody else notices nothing, operators see it, and when it can be written again all works.
+//! The disk turns read-only, as after a file system error. Messages that must be stored bounce, other traffic is
+//! unaffected, metrics and the log report the fault, and the server recovers once the disk is writable.
 
 use rookery_testkit::{Client, Disk, Options, Server};
 use rookery_xml::Element;
 
-use crate::managed::{Managed, SM, count};
-use crate::stage::{available, condition, number, with_accounts};
+use crate::managed::{SmClient, SM, count};
+use crate::support::{available, condition, number, with_accounts};
 
 const UP: &str = "rookery_message_log_up{part=\"log\"}";
 const READY: &str = "rookery_ready{gate=\"store\"}";
 const REFUSED: &str = "rookery_message_log_failures_total{reason=\"read_only\"}";
 
-/// Sends a message, and has it back with this error.
-async fn is_refused(client: &mut Client, to: &str, body: &str) {
+/// Sends a message, and asserts that it bounces with `resource-constraint`.
+async fn assert_bounces(client: &mut Client, to: &str, body: &str) {
     client.tell(to, body).await.unwrap();
     let back = client.until(|it| it.is("message", "jabber:client")).await;
     let back = back.unwrap();
@@ -37,32 +37,32 @@ async fn a_disk_that_becomes_read_only_is_told_to_senders_and_operators() {
     romeo.tell("mercutio@localhost", "1").await.unwrap();
     romeo.tell("juliet@localhost", "1").await.unwrap();
     assert_eq!(number(&juliet.hear().await.unwrap()), 1);
-    // Answered behind the message, which is durable by then.
+    // The reply follows the message, which is durable by then.
     romeo.ping("mercutio@localhost").await.unwrap();
 
     disk.set_read_only(true).unwrap();
-    is_refused(&mut romeo, "mercutio@localhost", "2").await;
-    is_refused(&mut romeo, "juliet@localhost", "2").await;
+    assert_bounces(&mut romeo, "mercutio@localhost", "2").await;
+    assert_bounces(&mut romeo, "juliet@localhost", "2").await;
     server.until_metric(UP, 0.0).await.unwrap();
     server.until_metric(READY, 0.0).await.unwrap();
     assert!(value(&server, REFUSED).await >= 1.0);
     let log = server.log();
     assert!(log.contains("read-only"), "{log}");
 
-    // Who has stream management is told that the message is dealt with, since it has it back.
+    // With stream management, a bounced message is acknowledged as handled.
     let trust = server.trust(&[]).unwrap();
-    let mut managed = Managed::log_in(&server, &trust, "mercutio").await.unwrap();
-    is_refused(&mut managed.client, "juliet@localhost", "3").await;
+    let mut managed = SmClient::log_in(&server, &trust, "mercutio").await.unwrap();
+    assert_bounces(&mut managed.client, "juliet@localhost", "3").await;
     managed
         .client
         .send(format!("<r xmlns='{SM}'/>"))
         .await
         .unwrap();
-    // The first answer may be that it is not yet.
-    let is_told = |it: &Element| it.is("a", SM) && count(it) == 1;
-    managed.client.until(is_told).await.unwrap();
+    // The first `<a/>` may not cover it yet.
+    let is_acked = |it: &Element| it.is("a", SM) && count(it) == 1;
+    managed.client.until(is_acked).await.unwrap();
 
-    // What is not kept goes on.
+    // Stanzas that are not stored are still delivered.
     romeo
         .send("<presence to='juliet@localhost/here'><status>still here</status></presence>")
         .await

@@ -1,5 +1,5 @@
-//! What somebody has heard in a room is in its archive, in the order in which he heard it, also when the power fails: nothing
-//! is reflected before it is durable (XEP-0045 §7.4, XEP-0313 §5.1.2).
+//! Every room message that an occupant received is in the archive, in the same order, even after a power loss:
+//! a message is reflected only once it is durable (XEP-0045 §7.4, XEP-0313 §5.1.2).
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -9,36 +9,36 @@ use futures_util::future::{join_all, select};
 use rookery_testkit::{Client, ClientError, Disk, Options, Server, Survivors};
 use rookery_xml::Element;
 
-use crate::stage::with_accounts;
+use crate::support::with_accounts;
 
-const PEOPLE: usize = 12;
+const USERS: usize = 12;
 const ROOMS: usize = 3;
 /// How often power fails.
 const ROUNDS: usize = 5;
-/// How many messages of one person are under way.
+/// Number of in-flight messages for each user.
 const WINDOW: usize = 4;
 const CLIENT: &str = "jabber:client";
 
-/// A message in an archive: its id there, and its text.
-type Said = (String, String);
+/// The archive id and the body of a room message.
+type ArchivedBody = (String, String);
 
-fn room(person: usize) -> String {
-    format!("room{}@conference.localhost", person % ROOMS)
+fn room(user: usize) -> String {
+    format!("room{}@conference.localhost", user % ROOMS)
 }
 
-/// The id that a message has in the archive, and its text, if it has one.
-fn said(message: &Element) -> Option<Said> {
+/// Extracts the archive id and the body, if the message has both.
+fn entry_of(message: &Element) -> Option<ArchivedBody> {
     let text = message.child("body", CLIENT)?.text().into_owned();
     let id = message.child("stanza-id", "urn:xmpp:sid:0")?;
     Some((id.attribute("id")?.to_owned(), text))
 }
 
-/// Enters a room as whoever looks after it, or as a guest.
-async fn enter(server: &Server, person: usize) -> Result<Client, ClientError> {
-    let mut client = server.log_in(&format!("user{person}"), "here").await?;
+/// Logs a user in and joins its room. The first user to join becomes the owner.
+async fn enter(server: &Server, user: usize) -> Result<Client, ClientError> {
+    let mut client = server.log_in(&format!("user{user}"), "here").await?;
     let enter = format!(
-        "<presence to='{}/user{person}'><x xmlns='http://jabber.org/protocol/muc'><history maxstanzas='0'/></x></presence>",
-        room(person)
+        "<presence to='{}/user{user}'><x xmlns='http://jabber.org/protocol/muc'><history maxstanzas='0'/></x></presence>",
+        room(user)
     );
     client.send(enter).await?;
     client
@@ -47,39 +47,39 @@ async fn enter(server: &Server, person: usize) -> Result<Client, ClientError> {
     Ok(client)
 }
 
-/// Talks until the server is gone, and notes what is heard.
+/// Sends room messages until the server goes down, and records those received.
 async fn talk(
     server: &Server,
-    person: usize,
+    user: usize,
     round: usize,
-    heard: &RefCell<Vec<Vec<Said>>>,
+    received: &RefCell<Vec<Vec<ArchivedBody>>>,
 ) -> Result<(), ClientError> {
-    let mut client = enter(server, person).await?;
-    heard.borrow_mut().push(Vec::new());
-    let own = format!("{person} in round {round}: ");
-    let say = |number: usize| {
-        let to = room(person);
+    let mut client = enter(server, user).await?;
+    received.borrow_mut().push(Vec::new());
+    let own = format!("{user} in round {round}: ");
+    let stanza = |number: usize| {
+        let to = room(user);
         format!("<message type='groupchat' to='{to}'><body>{own}{number}</body></message>")
     };
-    let first: String = (0..WINDOW).map(say).collect();
+    let first: String = (0..WINDOW).map(stanza).collect();
     client.send(first).await?;
     let mut next = WINDOW;
     loop {
         let message = client.element().await?;
         assert_ne!(message.attribute("type"), Some("error"), "{message:?}");
-        let Some(said) = said(&message) else { continue };
-        let is_own = said.1.starts_with(&own);
-        heard.borrow_mut().last_mut().unwrap().push(said);
+        let Some(entry) = entry_of(&message) else { continue };
+        let is_own = entry.1.starts_with(&own);
+        received.borrow_mut().last_mut().unwrap().push(entry);
         if is_own {
-            client.send(say(next)).await?;
+            client.send(stanza(next)).await?;
             next += 1;
         }
     }
 }
 
-/// All that the archive of a room has.
-async fn archive(client: &mut Client, room: &str) -> Vec<Said> {
-    let mut all: Vec<Said> = Vec::new();
+/// Fetches a room's entire archive.
+async fn archive(client: &mut Client, room: &str) -> Vec<ArchivedBody> {
+    let mut all: Vec<ArchivedBody> = Vec::new();
     loop {
         let after = all
             .last()
@@ -114,14 +114,14 @@ async fn archive(client: &mut Client, room: &str) -> Vec<Said> {
     }
 }
 
-/// Makes the rooms, which stay when they are empty.
-async fn found(server: &Server) {
-    for person in 0..ROOMS {
-        let mut owner = enter(server, person).await.unwrap();
+/// Creates the rooms as persistent rooms.
+async fn create_rooms(server: &Server) {
+    for user in 0..ROOMS {
+        let mut owner = enter(server, user).await.unwrap();
         let form = "<x xmlns='jabber:x:data' type='submit'><field var='muc#roomconfig_persistentroom'><value>1</value></field></x>";
         let open = format!(
             "<iq type='set' id='open' to='{}'><query xmlns='http://jabber.org/protocol/muc#owner'>{form}</query></iq>",
-            room(person)
+            room(user)
         );
         owner.ask("open", open).await.unwrap();
     }
@@ -130,7 +130,7 @@ async fn found(server: &Server) {
 #[tokio::test]
 async fn what_was_heard_in_rooms_survives_a_loss_of_power() {
     let disk = Disk::new().unwrap();
-    let names: Vec<String> = (0..PEOPLE).map(|person| format!("user{person}")).collect();
+    let names: Vec<String> = (0..USERS).map(|user| format!("user{user}")).collect();
     let options = Options {
         environment: disk.environment(),
         data: Some(disk.seen()),
@@ -138,18 +138,18 @@ async fn what_was_heard_in_rooms_survives_a_loss_of_power() {
         ..with_accounts(&names)
     };
     let mut server = Server::start(options).await.unwrap();
-    found(&server).await;
-    let heard = vec![RefCell::<Vec<Vec<Said>>>::default(); PEOPLE];
+    create_rooms(&server).await;
+    let received = vec![RefCell::<Vec<Vec<ArchivedBody>>>::default(); USERS];
     for round in 0..ROUNDS {
         let count = || {
-            heard
+            received
                 .iter()
                 .map(|it| it.borrow().iter().map(Vec::len).sum::<usize>())
                 .sum::<usize>()
         };
         let enough = count() + 400 + round * 137;
-        let talks = heard.iter().enumerate();
-        let talks = talks.map(|(person, heard)| talk(&server, person, round, heard));
+        let talks = received.iter().enumerate();
+        let talks = talks.map(|(user, received)| talk(&server, user, round, received));
         let end = async {
             while count() < enough {
                 tokio::task::yield_now().await;
@@ -171,38 +171,38 @@ async fn what_was_heard_in_rooms_survives_a_loss_of_power() {
         let mut client = enter(&server, number).await.unwrap();
         let archive = archive(&mut client, &room(number)).await;
         let texts: BTreeSet<&str> = archive.iter().map(|(_, text)| text.as_str()).collect();
-        assert_eq!(texts.len(), archive.len(), "something is there twice");
-        for person in (number..PEOPLE).step_by(ROOMS) {
-            let heard = heard[person].borrow();
-            count += heard.iter().map(|it| in_order(it, &archive)).sum::<usize>();
+        assert_eq!(texts.len(), archive.len(), "duplicate in the archive");
+        for user in (number..USERS).step_by(ROOMS) {
+            let received = received[user].borrow();
+            count += received.iter().map(|it| in_order(it, &archive)).sum::<usize>();
         }
     }
-    assert!(count > 2000, "{count} is not much");
+    assert!(count > 2000, "only {count} messages");
 }
 
-/// Somebody has heard what the archive has, in its order: how much.
-fn in_order(heard: &[Said], archive: &[Said]) -> usize {
-    let place = |said: &Said| {
-        let place = archive.iter().position(|it| it == said);
-        place.unwrap_or_else(|| panic!("{said:?} is lost"))
+/// Asserts that the received messages are in the archive in the same order, and returns their count.
+fn in_order(received: &[ArchivedBody], archive: &[ArchivedBody]) -> usize {
+    let place = |entry: &ArchivedBody| {
+        let place = archive.iter().position(|it| it == entry);
+        place.unwrap_or_else(|| panic!("{entry:?} is lost"))
     };
-    let places = heard.iter().map(place);
-    assert!(places.is_sorted_by(|one, next| one < next), "{heard:?}");
-    heard.len()
+    let places = received.iter().map(place);
+    assert!(places.is_sorted_by(|one, next| one < next), "{received:?}");
+    received.len()
 }
 
 #[tokio::test]
 async fn a_reflected_retraction_survives_a_kill_xep0424_s5_1() {
-    let names: Vec<String> = (0..ROOMS).map(|person| format!("user{person}")).collect();
+    let names: Vec<String> = (0..ROOMS).map(|user| format!("user{user}")).collect();
     let mut server = Server::start(with_accounts(&names)).await.unwrap();
-    found(&server).await;
+    create_rooms(&server).await;
     let to = room(0);
     for round in 0..ROUNDS {
         let mut client = enter(&server, 0).await.unwrap();
         let message = format!("<message type='groupchat' to='{to}'><body>secret</body></message>");
         client.send(message).await.unwrap();
-        let reflected = client.until(|it| said(it).is_some()).await.unwrap();
-        let (id, _) = said(&reflected).unwrap();
+        let reflected = client.until(|it| entry_of(it).is_some()).await.unwrap();
+        let (id, _) = entry_of(&reflected).unwrap();
         let retraction = format!(
             "<message type='groupchat' id='retraction' to='{to}'>\
              <retract xmlns='urn:xmpp:message-retract:1' id='{id}'/></message>"

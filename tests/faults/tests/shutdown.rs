@@ -1,5 +1,5 @@
-//! SIGTERM while clients are online: nobody new is let in, everybody is told, nothing is lost, and the
-//! server ends by itself.
+//! SIGTERM while clients are online: the server refuses new connections, notifies clients, loses no message,
+//! and exits.
 
 use std::time::Duration;
 
@@ -9,12 +9,12 @@ use rookery_xml::Element;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::managed::{Managed, Return};
-use crate::stage::{available, log_in_direct, number, text, with_accounts};
+use crate::managed::{SmClient, ResumeOutcome};
+use crate::support::{available, log_in_direct, number, text, with_accounts};
 
 const CLIENTS: usize = 20;
-/// An end takes less than this, though one client does not do its part.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Upper bound on the shutdown time, even if a client never closes its stream.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn is_shutdown(element: &Element) -> bool {
     element.is("error", "http://etherx.jabber.org/streams")
@@ -23,15 +23,15 @@ fn is_shutdown(element: &Element) -> bool {
             .is_some()
 }
 
-/// Reads until the server says that it ends (RFC 6120 §4.9.3.18).
-async fn is_told(client: &mut Client) {
+/// Reads until the `system-shutdown` stream error (RFC 6120 §4.9.3.18).
+async fn expect_shutdown(client: &mut Client) {
     client.until(is_shutdown).await.unwrap();
     // §4.9.1.1: the error is followed by the end of the stream.
     assert_eq!(client.receive().await.unwrap(), Received::StreamEnd);
 }
 
-/// Whether somebody new is let in.
-async fn is_let_in(server: &Server) -> bool {
+/// Whether a new client can open a stream.
+async fn is_accepting(server: &Server) -> bool {
     match Client::connect(server.c2s).await {
         Ok(mut client) => client.open("localhost").await.is_ok(),
         Err(_) => false,
@@ -50,28 +50,28 @@ async fn clients_are_told_that_the_server_ends_s4_9_3_18() {
             log_in_direct(&server, name).await.unwrap()
         });
     }
-    // This one never closes its stream, and that one has not even logged in.
-    let mut sulking = clients.pop().unwrap();
+    // One client never closes its stream, and another is not authenticated.
+    let mut unresponsive = clients.pop().unwrap();
     let mut stranger = Client::connect(server.c2s).await.unwrap();
     stranger.open("localhost").await.unwrap();
 
     let start = Instant::now();
     server.signal("TERM").unwrap();
-    is_told(&mut sulking).await;
-    is_told(&mut stranger).await;
+    expect_shutdown(&mut unresponsive).await;
+    expect_shutdown(&mut stranger).await;
     stranger.log_out().await.unwrap();
-    assert!(!is_let_in(&server).await);
+    assert!(!is_accepting(&server).await);
     assert_eq!(server.get("/readyz").await.unwrap().0, 503);
     join_all(clients.iter_mut().map(async |client| {
-        is_told(client).await;
+        expect_shutdown(client).await;
         client.send("</stream:stream>").await.unwrap();
         client.closed().await.unwrap();
     }))
     .await;
     let status = server.exited().await.unwrap();
     assert_eq!(status.code(), Some(0), "{}", server.log());
-    assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
-    sulking.closed().await.unwrap();
+    assert!(start.elapsed() < SHUTDOWN_TIMEOUT, "{:?}", start.elapsed());
+    unresponsive.closed().await.unwrap();
 }
 
 #[tokio::test]
@@ -82,7 +82,7 @@ async fn who_logs_in_while_the_server_ends_is_told_or_refused_and_does_not_hold_
     let log_in = async |name: &String| {
         if let Ok(mut client) = server.log_in(name, "desk").await {
             some_are_in.add_permits(1);
-            is_told(&mut client).await;
+            expect_shutdown(&mut client).await;
             client.log_out().await.unwrap();
         }
     };
@@ -99,7 +99,7 @@ async fn who_logs_in_while_the_server_ends_is_told_or_refused_and_does_not_hold_
         "{}",
         server.log()
     );
-    assert!(start.elapsed() < PATIENCE, "{:?}", start.elapsed());
+    assert!(start.elapsed() < SHUTDOWN_TIMEOUT, "{:?}", start.elapsed());
     assert_eq!(server.log().matches("panic").count(), 0, "{}", server.log());
 }
 
@@ -114,7 +114,7 @@ async fn what_was_sent_before_the_end_is_kept() {
     }
     romeo.ping("localhost").await.unwrap();
     server.signal("TERM").unwrap();
-    is_told(&mut romeo).await;
+    expect_shutdown(&mut romeo).await;
     drop(romeo);
     assert_eq!(server.exited().await.unwrap().code(), Some(0));
 
@@ -132,11 +132,11 @@ async fn streams_go_on_when_the_server_is_back_and_nobody_notices_xep_0198_s5() 
         .unwrap();
     let trust = server.trust(&[]).unwrap();
     let log_in = async |name| {
-        let managed = Managed::log_in(&server, &trust, name).await.unwrap();
+        let managed = SmClient::log_in(&server, &trust, name).await.unwrap();
         managed.available().await.unwrap()
     };
     let (mut romeo, mut juliet) = (log_in("romeo").await, log_in("juliet").await);
-    // He is told when she leaves (RFC 6121 §4.6.2).
+    // Directed presence: Romeo would be notified if Juliet became unavailable (RFC 6121 §4.6.2).
     let to = "<presence to='romeo@localhost/here'/>";
     juliet.client.send(to).await.unwrap();
     while romeo.next().await.unwrap().attribute("from") != Some("juliet@localhost/here") {}
@@ -146,7 +146,7 @@ async fn streams_go_on_when_the_server_is_back_and_nobody_notices_xep_0198_s5() 
     romeo.client.ping("localhost").await.unwrap();
 
     server.signal("TERM").unwrap();
-    // The end of the stream would be the end of the session (XEP-0198 §5).
+    // A closing stream tag would end the session (XEP-0198 §5).
     for client in [&mut romeo.client, &mut juliet.client] {
         let end = loop {
             match client.receive().await {
@@ -165,19 +165,19 @@ async fn streams_go_on_when_the_server_is_back_and_nobody_notices_xep_0198_s5() 
     server.restart().await.unwrap();
 
     let trust = server.trust(&[]).unwrap();
-    let come_back =
-        async |name, former| match Managed::come_back(&server, &trust, name, former).await {
-            Ok(Return::Resumed(managed, _)) => managed,
-            _ => panic!("the stream of {name} does not go on: {}", server.log()),
+    let resume =
+        async |name, former| match SmClient::resume(&server, &trust, name, former).await {
+            Ok(ResumeOutcome::Resumed(managed, _)) => managed,
+            _ => panic!("{name} cannot resume: {}", server.log()),
         };
-    let mut romeo = come_back("romeo", romeo.former()).await;
-    // She is still available, though she is not back.
+    let mut romeo = resume("romeo", romeo.resume_state()).await;
+    // Juliet is still available, although she has not resumed yet.
     romeo.client.tell("juliet@localhost", "3").await.unwrap();
-    let mut juliet = come_back("juliet", juliet.former()).await;
+    let mut juliet = resume("juliet", juliet.resume_state()).await;
     for expected in [2, 3] {
         assert_eq!(number(&juliet.client.hear().await.unwrap()), expected);
     }
-    // He has not heard that she was away.
+    // Romeo must not have received unavailable presence from her.
     juliet.client.tell("romeo@localhost", "4").await.unwrap();
     loop {
         let stanza = romeo.next().await.unwrap();

@@ -1,5 +1,5 @@
-//! A client that does not read what is sent to it: it is let go when too much waits for it, what it did not
-//! get finds another way, and nobody else notices.
+//! A client that stops reading is disconnected when its queue overflows. Its undelivered messages are rerouted,
+//! and other clients are unaffected.
 
 use std::time::Duration;
 
@@ -7,14 +7,14 @@ use futures_util::future::join;
 use rookery_testkit::{Client, Options, Received, Server};
 use tokio::time::Instant;
 
-use crate::managed::{Managed, SM};
-use crate::stage::{available, number, text, with_accounts};
+use crate::managed::{SmClient, SM};
+use crate::support::{available, number, text, with_accounts};
 
-/// More than what the kernel and the server keep for one client.
+/// Enough messages to overflow the kernel's and the server's buffers for one client.
 const MESSAGES: u64 = 160;
 const BYTES: usize = 64 * 1024;
-/// A chat message takes less than this to somebody who reads, whatever others do.
-const TIMELY: Duration = Duration::from_secs(5);
+/// Maximum message latency between clients that do read.
+const MAX_LATENCY: Duration = Duration::from_secs(5);
 
 async fn server() -> Server {
     let names = ["romeo", "juliet", "benvolio", "mercutio"];
@@ -27,7 +27,7 @@ async fn server() -> Server {
     Server::start(options).await.unwrap()
 }
 
-/// A client of juliet's that takes in little of what it does not read.
+/// Logs Juliet in with a small receive buffer.
 async fn slow_reader(server: &Server, priority: i8) -> Client {
     let mut client = Client::connect_narrow(server.c2s, 64 * 1024).await.unwrap();
     let trust = server.trust(&[]).unwrap();
@@ -40,7 +40,7 @@ async fn slow_reader(server: &Server, priority: i8) -> Client {
     client
 }
 
-/// Sends more than juliet's client takes. The server has dealt with each message before the next one comes.
+/// Overflows the queue of Juliet's client. A ping after each message waits until the server has processed it.
 async fn flood(romeo: &mut Client) {
     for number in 1..=MESSAGES {
         let text = text(number, BYTES);
@@ -49,7 +49,7 @@ async fn flood(romeo: &mut Client) {
     }
 }
 
-/// Two others talk. Gives the longest time that a message took.
+/// Sends messages between two unrelated users, and returns the highest latency.
 async fn talk(benvolio: &mut Client, mercutio: &mut Client) -> Duration {
     let mut longest = Duration::ZERO;
     for number in 1..=200 {
@@ -64,7 +64,7 @@ async fn talk(benvolio: &mut Client, mercutio: &mut Client) -> Duration {
     longest
 }
 
-/// The messages that are left in a connection that the server has given up.
+/// Reads the messages still buffered in a connection that the server has closed.
 async fn rest(client: &mut Client) -> Vec<u64> {
     let mut rest = Vec::new();
     loop {
@@ -76,18 +76,17 @@ async fn rest(client: &mut Client) -> Vec<u64> {
     }
 }
 
-/// Messages until the last one.
+/// Receives messages up to the last one of the flood, and returns their numbers.
 async fn until_last(client: &mut Client) -> Vec<u64> {
-    let mut heard = Vec::new();
-    while heard.last() != Some(&MESSAGES) {
-        heard.push(number(&client.hear().await.unwrap()));
+    let mut received = Vec::new();
+    while received.last() != Some(&MESSAGES) {
+        received.push(number(&client.hear().await.unwrap()));
     }
-    heard
+    received
 }
 
-/// Nothing is missing between what the slow reader had in its connection and what came another way. The
-/// message that was on its way when the connection was given up may come both ways: without XEP-0198 the
-/// server cannot know whether it arrived.
+/// Asserts that there is no gap between the slow reader's messages and the rerouted ones. The message in flight
+/// at the disconnect may appear in both: without XEP-0198 the server cannot know whether it arrived.
 fn assert_nothing_missing(slow: &[u64], other: &[u64]) {
     let split = slow.len() as u64;
     assert!(split > 0 && split < MESSAGES, "{slow:?}");
@@ -106,7 +105,7 @@ async fn what_a_slow_reader_did_not_get_waits_for_it_and_others_do_not() {
     let mut mercutio = available(&server, "mercutio", 0).await;
 
     let ((), longest) = join(flood(&mut romeo), talk(&mut benvolio, &mut mercutio)).await;
-    assert!(longest < TIMELY, "a message took {longest:?}");
+    assert!(longest < MAX_LATENCY, "a message took {longest:?}");
     let closed = "rookery_connections_closed_total{listener=\"c2s\",reason=\"slow_consumer\"}";
     server.until_metric(closed, 1.0).await.unwrap();
 
@@ -133,7 +132,7 @@ async fn what_a_slow_reader_did_not_get_goes_to_another_device() {
 async fn a_page_of_large_messages_waits_for_no_answer_that_was_not_asked_for_xep_0198_s4() {
     let server = Server::start(with_accounts(&["romeo"])).await.unwrap();
     let trust = server.trust(&[]).unwrap();
-    let mut romeo = Managed::log_in(&server, &trust, "romeo").await.unwrap();
+    let mut romeo = SmClient::log_in(&server, &trust, "romeo").await.unwrap();
     for (number, bytes) in [(1, 60_000), (2, 200_000), (3, 200_000), (4, 60_000)] {
         let note = text(number, bytes);
         romeo.client.tell("romeo@localhost", &note).await.unwrap();

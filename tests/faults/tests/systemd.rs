@@ -1,4 +1,4 @@
-//! A service with `Type=notify`: systemd hears that the server is ready, lives, and ends.
+//! Notifications to systemd (`Type=notify`): readiness, watchdog and shutdown.
 
 use std::time::Duration;
 
@@ -6,11 +6,11 @@ use rookery_testkit::{Options, Server, free_address};
 use tokio::net::UnixDatagram;
 use tokio::time::timeout;
 
-/// What is said next.
-async fn heard(socket: &UnixDatagram) -> String {
+/// Receives the next notification.
+async fn notification(socket: &UnixDatagram) -> String {
     let mut message = [0; 4096];
     let received = timeout(Duration::from_secs(30), socket.recv(&mut message)).await;
-    let length = received.expect("nothing is said").unwrap();
+    let length = received.expect("no notification").unwrap();
     String::from_utf8_lossy(&message[..length])
         .trim()
         .to_owned()
@@ -29,13 +29,13 @@ async fn systemd_hears_that_the_server_is_ready_lives_and_ends() {
         ..Options::default()
     };
     let mut server = Server::start(options).await.unwrap();
-    assert_eq!(heard(&socket).await, "READY=1");
+    assert_eq!(notification(&socket).await, "READY=1");
     for _ in 0..3 {
-        assert_eq!(heard(&socket).await, "WATCHDOG=1");
+        assert_eq!(notification(&socket).await, "WATCHDOG=1");
     }
     server.signal("TERM").unwrap();
-    while heard(&socket).await != "STOPPING=1" {}
-    // The server would wait for a socket that is full and that nobody reads.
+    while notification(&socket).await != "STOPPING=1" {}
+    // The server would block on a full socket that is no longer read.
     drop(socket);
     assert!(server.exited().await.unwrap().success());
 }
@@ -55,7 +55,7 @@ async fn a_start_that_waits_for_the_store_says_so_and_asks_for_more_time() {
     };
     let reports = async {
         for _ in 0..2 {
-            let report = heard(&socket).await;
+            let report = notification(&socket).await;
             assert!(
                 report.starts_with("STATUS=waiting for the store"),
                 "{report}"

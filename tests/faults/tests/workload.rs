@@ -1,12 +1,11 @@
-//! Clients that change what the server keeps, all at once, until the server is gone; and whether the next
-//! server still has what they were told.
+//! A concurrent write workload that runs until the server is killed, and a check that the restarted server has
+//! every confirmed write.
 //!
-//! What is taken for a promise:
-//! * the result of a roster set says that the change is durable;
-//! * an answer from an account's address, to whom asks after a message to that account, says that the
-//!   message is durable: what one sends to one account is handled in order, and whatever follows a message
-//!   that is being kept waits for the store;
-//! * an account that `rookery user add` has made against the running server is there.
+//! These responses promise durability:
+//! * the result of a roster set;
+//! * the reply to an IQ sent to an account after a message to that account: stanzas from one sender to one
+//!   account are processed in order, and those that follow a stored message wait for the store;
+//! * the success of `rookery user add` against the running server.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,37 +14,37 @@ use futures_util::future::{join, join_all};
 use rookery_testkit::{Client, ClientError, Options, Server};
 use tokio::sync::Notify;
 
-use crate::stage::{available, number, text};
+use crate::support::{available, number, text};
 
 const WRITERS: usize = 4;
-/// Messages between two questions.
+/// Number of messages between two pings.
 const BURST: usize = 5;
 
-/// Everything that clients were told, since the first server.
+/// All writes that the server has confirmed, across restarts.
 #[derive(Debug, Default)]
-pub(crate) struct Confirmed {
-    /// The last number that was given to anything.
+pub(crate) struct ConfirmedLog {
+    /// The last sequence number given to a message, contact or account.
     last: Cell<u64>,
-    done: RefCell<Vec<Done>>,
+    done: RefCell<Vec<WriterLog>>,
     accounts: RefCell<Vec<String>>,
 }
 
-/// What one writer was told.
+/// The confirmed writes of one client.
 #[derive(Clone, Debug, Default)]
-struct Done {
+struct WriterLog {
     /// The contacts in its roster.
     contacts: BTreeSet<u64>,
-    /// The messages that wait for its friend.
+    /// The offline messages for its recipient.
     waiting: BTreeSet<u64>,
 }
 
-/// Tells when enough is done.
-struct Goal {
+/// Signals when the required number of steps is done.
+struct Countdown {
     left: Cell<usize>,
     reached: Notify,
 }
 
-/// A server that the workload can live on.
+/// Server options with the accounts and limits that the workload needs.
 pub(crate) fn options() -> Options {
     let both = |index| [writer(index), friend(index)];
     Options {
@@ -59,29 +58,28 @@ fn writer(index: usize) -> String {
     format!("writer{index}")
 }
 
-/// Whom the writer writes to: never there while it does.
+/// The name of a writer's recipient, who is offline during the workload.
 fn friend(index: usize) -> String {
     format!("friend{index}")
 }
 
-// === impl Confirmed ===
+// === impl ConfirmedLog ===
 
-impl Confirmed {
-    /// How much was confirmed.
+impl ConfirmedLog {
+    /// Number of writes issued so far.
     pub(crate) fn count(&self) -> u64 {
         self.last.get()
     }
 
-    /// Makes an account, works until so many things are confirmed, and kills the server while the work goes
-    /// on.
+    /// Creates an account, runs the workload for `steps` confirmations, and kills the server while it is still busy.
     pub(crate) async fn work(&self, server: &mut Server, steps: usize) {
         self.work_until_killed(server, steps).await;
         server.exited().await.unwrap();
     }
 
     async fn work_until_killed(&self, server: &Server, steps: usize) {
-        self.done.borrow_mut().resize(WRITERS, Done::default());
-        let goal = Goal {
+        self.done.borrow_mut().resize(WRITERS, WriterLog::default());
+        let countdown = Countdown {
             left: Cell::new(steps),
             reached: Notify::new(),
         };
@@ -90,10 +88,10 @@ impl Confirmed {
             clients.push(server.log_in(&writer(index), "desk").await.unwrap());
         }
         self.make_account(server);
-        // It ends when the server does.
-        let write = async |(index, client)| self.write(client, index, &goal).await.unwrap_err();
+        // A writer stops only when the server is killed.
+        let write = async |(index, client)| self.write(client, index, &countdown).await.unwrap_err();
         let kill = async {
-            goal.reached.notified().await;
+            countdown.reached.notified().await;
             server.signal("KILL").unwrap();
         };
         join(join_all(clients.into_iter().enumerate().map(write)), kill).await;
@@ -114,12 +112,12 @@ impl Confirmed {
         self.accounts.borrow_mut().push(name);
     }
 
-    /// Writes for ever.
+    /// Sends messages and roster sets until the connection fails.
     async fn write(
         &self,
         mut client: Client,
         index: usize,
-        goal: &Goal,
+        countdown: &Countdown,
     ) -> Result<(), ClientError> {
         let friend = format!("{}@localhost", friend(index));
         loop {
@@ -132,17 +130,17 @@ impl Confirmed {
             }
             client.ping(&friend).await?;
             self.done.borrow_mut()[index].waiting.append(&mut burst);
-            goal.step();
+            countdown.step();
 
             let number = self.number();
             let answer = client.ask("set", add_contact(number)).await?;
             assert_eq!(answer.attribute("type"), Some("result"), "{answer:?}");
             self.done.borrow_mut()[index].contacts.insert(number);
-            goal.step();
+            countdown.step();
         }
     }
 
-    /// Asserts that a server has everything.
+    /// Asserts that the server has every confirmed write.
     pub(crate) async fn assert_all_there(&self, server: &Server) {
         let done = self.done.borrow().clone();
         for (index, done) in done.iter().enumerate() {
@@ -158,8 +156,8 @@ impl Confirmed {
         }
     }
 
-    /// Lets the friend come and hear what waits for it: all of `waiting`, in order. More may come: what was
-    /// not confirmed, and what was not known to be heard.
+    /// Logs the recipient in, and asserts that it receives all of `waiting` in order. It may also receive
+    /// unconfirmed messages, and earlier ones whose delivery the server had not recorded.
     async fn assert_messages(
         &self,
         server: &Server,
@@ -174,22 +172,22 @@ impl Confirmed {
             .await
             .unwrap();
         let mut client = available(server, &name, 0).await;
-        let mut heard = Vec::new();
-        while heard.last() != Some(&end) {
-            heard.push(number(&client.hear().await.unwrap()));
+        let mut received = Vec::new();
+        while received.last() != Some(&end) {
+            received.push(number(&client.hear().await.unwrap()));
         }
         client.log_out().await.unwrap();
-        assert!(heard.is_sorted_by(|a, b| a < b), "out of order: {heard:?}");
-        let heard = BTreeSet::from_iter(heard);
-        let missing: Vec<_> = waiting.difference(&heard).collect();
+        assert!(received.is_sorted_by(|a, b| a < b), "out of order: {received:?}");
+        let received = BTreeSet::from_iter(received);
+        let missing: Vec<_> = waiting.difference(&received).collect();
         assert!(missing.is_empty(), "missing for {name}: {missing:?}");
         self.done.borrow_mut()[index].waiting.clear();
     }
 }
 
-// === impl Goal ===
+// === impl Countdown ===
 
-impl Goal {
+impl Countdown {
     fn step(&self) {
         let left = self.left.get();
         if left == 1 {

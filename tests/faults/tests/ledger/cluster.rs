@@ -1,4 +1,4 @@
-//! P1 where one node of three is lost, stands still, is cut off or replaced: who was there goes on with another one.
+//! Ledger tests on three nodes, one of which crashes, freezes, is partitioned or is upgraded. Its clients fail over.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;
@@ -9,57 +9,64 @@ use futures_util::future::{join, join_all};
 use rookery_testkit::{ClientError, Cluster, Network, Options, Server};
 use tokio::time::{Instant, sleep};
 
-use super::friend::{Habit, hear, hear_the_rest};
-use super::moment::{Chance, Moment};
-use super::pair::Pair;
+use super::recipient::{RecipientKind, receive_messages, receive_rest};
+use super::progress::{SeededRng, EventCounter};
+use super::pair::PairLedger;
 use super::sender::send;
-use super::{Round, assert_complete, name_of_friend, name_of_sender, number_from};
+use super::{Round, assert_complete, recipient_name, sender_name, env_number};
 
-/// Within this time the others take over from a node of which they hear nothing, on a machine that does other things, too.
-const SILENCE: Duration = Duration::from_secs(30);
+/// Time allowed for the other nodes to take over from an unresponsive node, even on a busy machine.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The same for one that has crashed.
-const CRASH: Duration = Duration::from_secs(10);
+/// Time allowed for the other nodes to take over from a crashed node.
+const CRASH_FAILOVER: Duration = Duration::from_secs(10);
 
-/// How long everybody talks before anything happens, and when it is over.
-const CALM: Duration = Duration::from_secs(3);
+/// Duration of normal traffic before and after the fault.
+const STEADY_PERIOD: Duration = Duration::from_secs(3);
 
-/// How long a node that was replaced is there before the next one goes.
-const BETWEEN: Duration = Duration::from_secs(1);
+/// Pause between two node restarts in a rolling upgrade.
+const ROLLOUT_PAUSE: Duration = Duration::from_secs(1);
 
-/// What befalls a node.
+/// The kinds of recipient that use stream management.
+const MANAGED_KINDS: [RecipientKind; 3] = [
+    RecipientKind::Resuming,
+    RecipientKind::Late,
+    RecipientKind::NeverAcks,
+];
+
+/// The fault to inject into a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fault {
-    /// It crashes, and nobody starts it again.
-    Dies,
-    /// It stands still for so many seconds.
-    Freezes(u64),
-    /// It does not reach the other nodes for so many seconds, and neither the store if that is said.
-    CutOff { seconds: u64, from_store: bool },
-    /// It ends in order, as all others do after it, and a program of another version goes on with its data.
-    Replaced,
+enum NodeFault {
+    /// The node crashes and is not restarted.
+    Crash,
+    /// The process is suspended for this many seconds.
+    Freeze(u64),
+    /// The node is partitioned from the other nodes, and optionally from the store.
+    Partition { seconds: u64, from_store: bool },
+    /// Rolling upgrade: each node in turn shuts down gracefully and restarts on its data with another binary.
+    Upgrade,
 }
 
-// === impl Fault ===
+// === impl NodeFault ===
 
-impl Fault {
-    /// It happens, and is over.
-    async fn happens(self, cluster: &Cluster, node: usize, round: &Round<'_>) {
+impl NodeFault {
+    /// Injects the fault and waits until it is over.
+    async fn inject(self, cluster: &Cluster, node: usize, round: &Round<'_>) {
         let begin = Instant::now();
         let server = &cluster.nodes[node];
-        // Whoever balances connections asks whether a node is ready.
-        round.away.set(Some(node));
+        // A load balancer would stop routing to a node that is not ready.
+        round.excluded.set(Some(node));
         match self {
-            Self::Dies => {
+            Self::Crash => {
                 server.signal("KILL").unwrap();
-                sleep(CRASH).await;
+                sleep(CRASH_FAILOVER).await;
             }
-            Self::Freezes(seconds) => {
+            Self::Freeze(seconds) => {
                 server.signal("STOP").unwrap();
                 sleep(Duration::from_secs(seconds)).await;
                 server.signal("CONT").unwrap();
             }
-            Self::CutOff {
+            Self::Partition {
                 seconds,
                 from_store,
             } => {
@@ -68,8 +75,8 @@ impl Fault {
                 sleep(Duration::from_secs(seconds)).await;
                 network.rejoin(node, from_store).unwrap();
             }
-            Self::Replaced => {
-                for program in programs() {
+            Self::Upgrade => {
+                for program in binaries() {
                     roll(cluster, program.as_deref(), round).await;
                 }
             }
@@ -77,71 +84,71 @@ impl Fault {
         println!("{self:?} of node {node} took {:?}", begin.elapsed());
     }
 
-    /// The network that it takes, if any; nothing where there can be none.
+    /// Creates the private network that the fault needs, if any. The outer `None` means that the test must be skipped.
     #[expect(clippy::option_option, reason = "most faults take no network")]
     fn network(self) -> Option<Option<Network>> {
-        if !matches!(self, Self::CutOff { .. }) {
+        if !matches!(self, Self::Partition { .. }) {
             return Some(None);
         }
         match Network::new() {
             Ok(network) => Some(Some(network)),
             Err(error) => {
-                eprintln!("skipped: a network of its own takes root and Linux: {error}");
+                eprintln!("skipped: a private network needs root and Linux: {error}");
                 None
             }
         }
     }
 
-    /// Whether the others take over before it is over.
+    /// Whether the fault lasts long enough for the other nodes to take over.
     fn is_long(self) -> bool {
         match self {
-            Self::Dies => true,
-            Self::Replaced => false,
-            Self::Freezes(seconds) | Self::CutOff { seconds, .. } => seconds > 10,
+            Self::Crash => true,
+            Self::Upgrade => false,
+            Self::Freeze(seconds) | Self::Partition { seconds, .. } => seconds > 10,
         }
     }
 }
 
-/// An earlier program, if whoever runs the test names one.
-fn former() -> Option<PathBuf> {
+/// The older binary named by `LEDGER_FORMER`, if set.
+fn older_binary() -> Option<PathBuf> {
     std::env::var_os("LEDGER_FORMER").map(PathBuf::from)
 }
 
-/// What the nodes run one after the other, from the second program on: that of this workspace, and the earlier one again.
-fn programs() -> Vec<Option<PathBuf>> {
-    let back = former().map(Some);
+/// The binaries to roll out in order: this workspace's (`None`), then the older one again if there is one.
+fn binaries() -> Vec<Option<PathBuf>> {
+    let back = older_binary().map(Some);
     std::iter::once(None).chain(back).collect()
 }
 
-/// All nodes get this program, the way a StatefulSet does it.
+/// Restarts the nodes in turn with this binary, as a `StatefulSet` does.
 async fn roll(cluster: &Cluster, program: Option<&Path>, round: &Round<'_>) {
     for (node, server) in cluster.nodes.iter().enumerate().rev() {
         let begin = Instant::now();
-        round.away.set(Some(node));
+        round.excluded.set(Some(node));
         server.replace(program).await.unwrap();
-        round.away.set(None);
+        round.excluded.set(None);
         println!("node {node} runs {program:?} after {:?}", begin.elapsed());
-        sleep(BETWEEN).await;
+        sleep(ROLLOUT_PAUSE).await;
     }
 }
 
-/// Does something again and again: a client that has lost its connection comes back soon.
-async fn again<F: Future<Output = Result<(), ClientError>>>(act: impl Fn(u64) -> F) {
+/// Reruns a client forever, with a short pause after each lost connection.
+async fn retry<F: Future<Output = Result<(), ClientError>>>(act: impl Fn(u64) -> F) {
     for attempt in 0.. {
         drop(act(attempt).await);
         sleep(Duration::from_millis(200)).await;
     }
 }
 
-/// Everybody talks by all nodes while this happens to one of them, and has all that was acknowledged in the end.
-async fn survives(fault: Fault, node: usize) {
-    let pairs = number_from("LEDGER_CLIENTS", 60) / 2;
-    let names = |index| [name_of_sender(index), name_of_friend(index)];
+/// Injects a fault while clients use all nodes, and asserts that every acknowledged message is delivered.
+async fn survives(fault: NodeFault, node: usize) {
+    let pairs = env_number("LEDGER_CLIENTS", 60) / 2;
+    let names = |index| [sender_name(index), recipient_name(index)];
     let options = Options {
         accounts: (0..pairs).flat_map(names).collect(),
-        // Whoever was on a node that stands still is away for long: beyond the usual limit, messages are in his archive only.
+        // Clients of a frozen node stay offline for long. Beyond the default limit, messages would only be archived.
         extra: "[auth]\niterations = 4096\n[router]\noffline_messages = 100000\n".to_owned(),
-        program: former(),
+        program: older_binary(),
         ..Options::default()
     };
     let Some(network) = fault.network() else {
@@ -155,70 +162,70 @@ async fn survives(fault: Fault, node: usize) {
     let round = Round {
         servers: cluster.nodes.iter().collect(),
         next: Cell::new(0),
-        away: Cell::new(None),
+        excluded: Cell::new(None),
         trust: cluster.nodes[0].trust(&[]).unwrap(),
-        moment: Moment::after(u64::MAX),
-        refused: Moment::after(u64::MAX),
-        resumed: Moment::after(u64::MAX),
-        // What is on the way to somebody without stream management when the test ends is his loss.
-        habit: |index| [Habit::Faithful, Habit::Late, Habit::Silent][index % 3],
-        cuts: 30,
+        progress: EventCounter::after(u64::MAX),
+        refused: EventCounter::after(u64::MAX),
+        resumed: EventCounter::after(u64::MAX),
+        // All recipients use stream management: without it, messages in flight at the end of the test are lost.
+        kind: |index| MANAGED_KINDS[index % 3],
+        cut_every: 30,
         absence: pairs as u64,
     };
-    let talks = vec![RefCell::<Pair>::default(); pairs];
-    let talk = talks.iter().enumerate().map(async |(index, pair)| {
-        let chance = |attempt: u64| Chance((index as u64) << 32 | attempt << 1);
-        let sending = again(|attempt| send(&round, index, pair, chance(attempt)));
-        let hearing = again(|attempt| hear(&round, index, pair, chance(attempt + 1)));
-        join(sending, hearing).await;
+    let ledgers = vec![RefCell::<PairLedger>::default(); pairs];
+    let clients = ledgers.iter().enumerate().map(async |(index, pair)| {
+        let rng = |attempt: u64| SeededRng((index as u64) << 32 | attempt << 1);
+        let sending = retry(|attempt| send(&round, index, pair, rng(attempt)));
+        let receiving = retry(|attempt| receive_messages(&round, index, pair, rng(attempt + 1)));
+        join(sending, receiving).await;
     });
-    let story = async {
-        sleep(CALM).await;
-        fault.happens(&cluster, node, &round).await;
+    let scenario = async {
+        sleep(STEADY_PERIOD).await;
+        fault.inject(&cluster, node, &round).await;
         if !fault.is_long() {
-            round.away.set(None);
+            round.excluded.set(None);
         }
-        sleep(CALM).await;
+        sleep(STEADY_PERIOD).await;
     };
     tokio::select! {
-        _ = join_all(talk) => pending().await,
-        () = story => {}
+        _ = join_all(clients) => pending().await,
+        () = scenario => {}
     }
-    let rest = talks.iter().enumerate();
-    let rest = join_all(rest.map(|(index, pair)| hear_the_rest(&round, index, pair)));
+    let rest = ledgers.iter().enumerate();
+    let rest = join_all(rest.map(|(index, pair)| receive_rest(&round, index, pair)));
     let others: Vec<&Server> = cluster.nodes.iter().collect();
-    let rest = tokio::time::timeout(SILENCE, rest).await;
+    let rest = tokio::time::timeout(FAILOVER_TIMEOUT, rest).await;
     assert!(rest.is_ok(), "{}", others[(node + 1) % 3].log());
-    let talks: Vec<Pair> = talks.into_iter().map(RefCell::into_inner).collect();
-    assert_complete(&talks);
+    let ledgers: Vec<PairLedger> = ledgers.into_iter().map(RefCell::into_inner).collect();
+    assert_complete(&ledgers);
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_a_node_of_three_that_dies_for_good() {
-    survives(Fault::Dies, 2).await;
+    survives(NodeFault::Crash, 2).await;
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_the_leader_when_it_dies_for_good() {
-    survives(Fault::Dies, 0).await;
+    survives(NodeFault::Crash, 0).await;
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_a_leader_that_stands_still_for_a_moment() {
-    survives(Fault::Freezes(5), 0).await;
+    survives(NodeFault::Freeze(5), 0).await;
 }
 
-/// `LEDGER_FREEZE=60` has it stand still for longer.
+/// Set `LEDGER_FREEZE=60` for a longer freeze.
 #[tokio::test]
 async fn everything_acknowledged_survives_a_leader_that_stands_still_for_too_long() {
-    survives(Fault::Freezes(number_from("LEDGER_FREEZE", 20) as u64), 0).await;
+    survives(NodeFault::Freeze(env_number("LEDGER_FREEZE", 20) as u64), 0).await;
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_other_nodes() {
     let (seconds, from_store) = (20, false);
     survives(
-        Fault::CutOff {
+        NodeFault::Partition {
             seconds,
             from_store,
         },
@@ -231,7 +238,7 @@ async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_othe
 async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_store_as_well() {
     let (seconds, from_store) = (20, true);
     survives(
-        Fault::CutOff {
+        NodeFault::Partition {
             seconds,
             from_store,
         },
@@ -240,8 +247,8 @@ async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_stor
     .await;
 }
 
-/// `LEDGER_FORMER=/path/to/rookery` has the nodes begin with that program, change to this one, and go back.
+/// With `LEDGER_FORMER=/path/to/rookery`, the nodes start on that binary, upgrade to this one, and roll back.
 #[tokio::test]
 async fn everything_acknowledged_survives_a_new_version_on_one_node_after_the_other() {
-    survives(Fault::Replaced, 0).await;
+    survives(NodeFault::Upgrade, 0).await;
 }

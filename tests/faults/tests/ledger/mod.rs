@@ -1,16 +1,15 @@
-//! P1: what the server has acknowledged (XEP-0198 §4) is with its recipient in the end, whatever happens to
-//! the server and to connections: once, in order, and under the id that it always had (XEP-0359).
+//! Every message that the server acknowledged (XEP-0198 §4) reaches its recipient despite server and connection
+//! failures: once, in order, and with a stable id (XEP-0359).
 //!
-//! Senders write numbered messages and note which of them were acknowledged. Their friends acknowledge now
-//! and then, late, or never; connections are cut, and streams resumed. The server dies again and again, and
-//! finds on its disk what it had synced. A disk that does not sync what it says that it has shows that this
-//! would be noticed.
+//! Senders send numbered messages and record which were acknowledged. Recipients acknowledge occasionally, late
+//! or never; connections are cut and streams resumed. The server is killed repeatedly, and restarts with only the
+//! data that it synced. A control test on a disk that only pretends to sync shows that a loss would be detected.
 //!
-//! There are 200 clients. `LEDGER_CLIENTS=400 LEDGER_ROUNDS=50` has more of them, and more deaths.
+//! The default is 200 clients. Set `LEDGER_CLIENTS=400 LEDGER_ROUNDS=50` for more clients and more kills.
 
 mod cluster;
-mod friend;
-mod moment;
+mod recipient;
+mod progress;
 mod pair;
 mod sender;
 
@@ -21,54 +20,54 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rookery_testkit::{ClientError, Disk, Options, Server, Survivors, Trust};
 
-use friend::{Habit, hear, hear_the_rest};
-use moment::{Chance, Moment};
-use pair::Pair;
+use recipient::{RecipientKind, receive_messages, receive_rest};
+use progress::{SeededRng, EventCounter};
+use pair::PairLedger;
 use sender::send;
 
-/// What is done to the server, and by whom it is used.
-struct Plan {
-    /// Two clients each.
+/// The faults and the client load of one ledger test.
+struct LedgerPlan {
+    /// Number of sender and recipient pairs.
     pairs: usize,
-    /// How often the server dies.
+    /// How often the server is stopped.
     rounds: u64,
-    /// By which signal.
+    /// The signal that stops it.
     signal: &'static str,
     extra: &'static str,
-    /// What loses its power at each death; without it, the system keeps what was not synced.
+    /// The disk that loses power after each round. Without one, the kernel keeps unsynced data.
     disk: Option<Disk>,
-    /// Whether the disk is full in the middle of each round, and at its end in each second one.
+    /// Whether the disk fills up in the middle of each round. In every second round it stays full until the kill.
     is_full_for_a_while: bool,
-    /// Any sector of what was not synced may be on the disk nevertheless.
+    /// Whether random unsynced sectors may survive a power loss.
     keeps_any: bool,
-    habit: fn(usize) -> Habit,
-    /// A connection breaks once in so many steps of its client.
-    cuts: u64,
+    kind: fn(usize) -> RecipientKind,
+    /// A connection breaks once in this many client steps, on average.
+    cut_every: u64,
 }
 
-/// The time between a start of the server and its death.
+/// State shared by all clients between one start of the server and the next kill.
 struct Round<'a> {
-    /// One, or the nodes of a cluster.
+    /// The single server, or the nodes of a cluster.
     servers: Vec<&'a Server>,
-    /// Who connects next reaches the next of them.
+    /// Round-robin index of the server for the next connection.
     next: Cell<usize>,
-    /// This one is not reached.
-    away: Cell<Option<usize>>,
+    /// Index of the node that gets no new connections.
+    excluded: Cell<Option<usize>>,
     trust: Trust,
-    moment: Moment,
-    /// Counts messages that came back.
-    refused: Moment,
+    progress: EventCounter,
+    /// Counts bounced messages.
+    refused: EventCounter,
     /// Counts streams that were resumed.
-    resumed: Moment,
-    habit: fn(usize) -> Habit,
-    cuts: u64,
-    /// Who is away is for so many events.
+    resumed: EventCounter,
+    kind: fn(usize) -> RecipientKind,
+    cut_every: u64,
+    /// Number of events for which a late recipient stays offline.
     absence: u64,
 }
 
-// === impl Plan ===
+// === impl LedgerPlan ===
 
-impl Plan {
+impl LedgerPlan {
     /// Half as many clients, for plans in which each message takes longer.
     fn small() -> Self {
         Self {
@@ -78,51 +77,51 @@ impl Plan {
     }
 }
 
-impl Default for Plan {
+impl Default for LedgerPlan {
     fn default() -> Self {
         Self {
             pairs: clients() / 2,
-            rounds: number_from("LEDGER_ROUNDS", 4) as u64,
+            rounds: env_number("LEDGER_ROUNDS", 4) as u64,
             signal: "KILL",
             extra: "",
             disk: None,
             is_full_for_a_while: false,
             keeps_any: true,
-            habit: Habit::of,
-            cuts: 100,
+            kind: RecipientKind::of,
+            cut_every: 100,
         }
     }
 }
 
 fn clients() -> usize {
-    number_from("LEDGER_CLIENTS", 200)
+    env_number("LEDGER_CLIENTS", 200)
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "who starts a test has no other way to tell it something"
+    reason = "tests are configured through the environment"
 )]
-fn number_from(variable: &str, default: usize) -> usize {
+fn env_number(variable: &str, default: usize) -> usize {
     let number = std::env::var(variable).ok();
     number.map_or(default, |number| number.parse().unwrap())
 }
 
-fn name_of_sender(index: usize) -> String {
+fn sender_name(index: usize) -> String {
     format!("sender{index}")
 }
 
-fn name_of_friend(index: usize) -> String {
+fn recipient_name(index: usize) -> String {
     format!("friend{index}")
 }
 
-/// The address of a sender's friend.
-fn friend_of(index: usize) -> String {
-    format!("{}@localhost", name_of_friend(index))
+/// The bare JID of a pair's recipient.
+fn recipient_jid(index: usize) -> String {
+    format!("{}@localhost", recipient_name(index))
 }
 
-/// Plays all of it, and gives what each pair has said and heard.
-async fn play(plan: Plan) -> Vec<Pair> {
-    let names = |index| [name_of_sender(index), name_of_friend(index)];
+/// Runs all rounds, and returns each pair's ledger.
+async fn play(plan: LedgerPlan) -> Vec<PairLedger> {
+    let names = |index| [sender_name(index), recipient_name(index)];
     let environment = plan.disk.as_ref().map(Disk::environment);
     let options = Options {
         accounts: (0..plan.pairs).flat_map(names).collect(),
@@ -132,10 +131,10 @@ async fn play(plan: Plan) -> Vec<Pair> {
         ..Options::default()
     };
     let mut server = Server::start(options).await.unwrap();
-    let pairs = vec![RefCell::<Pair>::default(); plan.pairs];
+    let pairs = vec![RefCell::<PairLedger>::default(); plan.pairs];
     let seed = RandomState::new().hash_one("ledger");
     for number in 0..plan.rounds {
-        let round = Round::new(&plan, &server, Chance(seed ^ number));
+        let round = Round::new(&plan, &server, SeededRng(seed ^ number));
         round
             .play(&plan, number, &pairs, seed ^ (number << 32))
             .await;
@@ -150,8 +149,8 @@ async fn play(plan: Plan) -> Vec<Pair> {
         }
         server.restart().await.unwrap();
     }
-    let round = Round::new(&plan, &server, Chance(seed));
-    let rest = |(index, pair)| hear_the_rest(&round, index, pair);
+    let round = Round::new(&plan, &server, SeededRng(seed));
+    let rest = |(index, pair)| receive_rest(&round, index, pair);
     join_all(pairs.iter().enumerate().map(rest)).await;
     pairs.into_iter().map(RefCell::into_inner).collect()
 }
@@ -159,193 +158,193 @@ async fn play(plan: Plan) -> Vec<Pair> {
 // === impl Round ===
 
 impl<'a> Round<'a> {
-    fn new(plan: &Plan, server: &'a Server, mut chance: Chance) -> Self {
+    fn new(plan: &LedgerPlan, server: &'a Server, mut rng: SeededRng) -> Self {
         let pairs = plan.pairs as u64;
         Self {
             servers: vec![server],
             next: Cell::new(0),
-            away: Cell::new(None),
-            // A certificate for development does not outlive a loss of power.
+            excluded: Cell::new(None),
+            // A development certificate does not survive a power loss.
             trust: server.trust(&[]).unwrap(),
-            moment: Moment::after(pairs * (5 + chance.below(10))),
-            refused: Moment::after(pairs),
-            resumed: Moment::after(1),
-            habit: plan.habit,
-            cuts: plan.cuts,
+            progress: EventCounter::after(pairs * (5 + rng.below(10))),
+            refused: EventCounter::after(pairs),
+            resumed: EventCounter::after(1),
+            kind: plan.kind,
+            cut_every: plan.cut_every,
             absence: pairs * 2,
         }
     }
 
-    /// Whom a client reaches that connects now.
+    /// Picks the server for a new connection.
     fn server(&self) -> &'a Server {
         loop {
             let next = self.next.get() % self.servers.len();
             self.next.set(next + 1);
-            if self.away.get() != Some(next) {
+            if self.excluded.get() != Some(next) {
                 return self.servers[next];
             }
         }
     }
 
-    /// Everybody is there until the server is dead.
-    async fn play(&self, plan: &Plan, number: u64, pairs: &[RefCell<Pair>], seed: u64) {
+    /// Runs all clients until the server is killed.
+    async fn play(&self, plan: &LedgerPlan, number: u64, pairs: &[RefCell<PairLedger>], seed: u64) {
         let work = pairs.iter().enumerate().map(async |(index, pair)| {
             let seed = seed ^ ((index as u64) << 8);
-            let sending = send(self, index, pair, Chance(seed));
-            let hearing = hear(self, index, pair, Chance(seed + 1));
-            let (sending, hearing) = join(sending, hearing).await;
-            self.assert_dead(index, sending);
-            self.assert_dead(index, hearing);
+            let sending = send(self, index, pair, SeededRng(seed));
+            let receiving = receive_messages(self, index, pair, SeededRng(seed + 1));
+            let (sending, receiving) = join(sending, receiving).await;
+            self.assert_killed(index, sending);
+            self.assert_killed(index, receiving);
         });
         let kill = async {
-            self.resumed.comes().await;
+            self.resumed.wait_done().await;
             let filled = plan.disk.as_ref().filter(|_| plan.is_full_for_a_while);
             if let Some(disk) = filled {
-                self.moment.is_half_way().await;
+                self.progress.wait_half().await;
                 disk.set_full(true).unwrap();
-                self.refused.comes().await;
-                // In each second round the server dies while the disk is full.
+                self.refused.wait_done().await;
+                // In every second round the server is killed while the disk is full.
                 if number.is_multiple_of(2) {
                     disk.set_full(false).unwrap();
                 }
             }
-            self.moment.comes().await;
+            self.progress.wait_done().await;
             self.server().signal(plan.signal).unwrap();
         };
         join(join_all(work), kill).await;
     }
 
-    /// A client goes on with its stream.
-    fn has_resumed(&self, pair: &RefCell<Pair>) {
+    /// Records a resumed stream.
+    fn record_resumption(&self, pair: &RefCell<PairLedger>) {
         pair.borrow_mut().resumed += 1;
-        self.resumed.happened();
+        self.resumed.increment();
     }
 
-    /// Only the death of the server may end what a client does.
-    fn assert_dead(&self, index: usize, end: Result<(), ClientError>) {
+    /// Asserts that a client stopped only because the server was killed.
+    fn assert_killed(&self, index: usize, end: Result<(), ClientError>) {
         let log = || self.server().log();
-        assert!(self.moment.has_come(), "pair {index}: {end:?}\n{}", log());
+        assert!(self.progress.is_done(), "pair {index}: {end:?}\n{}", log());
     }
 }
 
-/// Asserts the promise, and that there was something to promise.
-fn assert_kept(pairs: &[Pair]) {
+/// Asserts the delivery guarantee, and that the kills made at least one resumption fail.
+fn assert_survived_kills(pairs: &[PairLedger]) {
     let (_, failed) = assert_complete(pairs);
     assert!(failed > 0, "no resumption was refused");
 }
 
-/// Asserts that everybody has what is his: how many streams were resumed, and how many were not.
-fn assert_complete(pairs: &[Pair]) -> (u64, u64) {
-    let sum = |of: fn(&Pair) -> u64| pairs.iter().map(of).sum::<u64>();
+/// Asserts that every acknowledged message was delivered. Returns the counts of successful and failed resumptions.
+fn assert_complete(pairs: &[PairLedger]) -> (u64, u64) {
+    let sum = |of: fn(&PairLedger) -> u64| pairs.iter().map(of).sum::<u64>();
     let acknowledged = sum(|pair| pair.counts()[0]);
     let (resumed, failed) = (sum(|pair| pair.resumed), sum(|pair| pair.failed));
     println!(
-        "{} clients: {acknowledged} messages acknowledged, {} refused, {} heard, {} of them more than once; \
+        "{} clients: {acknowledged} messages acknowledged, {} refused, {} received, {} of them more than once; \
          {resumed} streams resumed, {failed} not",
         2 * pairs.len(),
         sum(|pair| pair.counts()[1]),
         sum(|pair| pair.counts()[2]),
-        sum(|pair| pair.repeated),
+        sum(|pair| pair.duplicates),
     );
     for (index, pair) in pairs.iter().enumerate() {
         let missing = pair.missing();
         assert!(missing.is_empty(), "pair {index} misses {missing:?}");
         assert!(
-            pair.broken().is_empty(),
+            pair.violations().is_empty(),
             "pair {index}: {:?}",
-            pair.broken()
+            pair.violations()
         );
     }
-    assert!(acknowledged > 500, "{acknowledged} is not much");
+    assert!(acknowledged > 500, "only {acknowledged} acknowledged");
     assert!(resumed > 0, "no stream was resumed");
     (resumed, failed)
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_kill_9() {
-    assert_kept(&play(Plan::default()).await);
+    assert_survived_kills(&play(LedgerPlan::default()).await);
 }
 
 #[tokio::test]
 async fn everything_survives_an_orderly_end_and_streams_go_on() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         signal: "TERM",
-        ..Plan::default()
+        ..LedgerPlan::default()
     };
     let (resumed, failed) = assert_complete(&play(plan).await);
-    // Who was just about to enable stream management has begun nothing that could go on.
+    // A client that was still enabling stream management has no stream to resume.
     assert!(failed <= resumed / 20, "{failed} streams were not resumed");
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_a_loss_of_power() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap()),
-        ..Plan::default()
+        ..LedgerPlan::default()
     };
-    assert_kept(&play(plan).await);
+    assert_survived_kills(&play(plan).await);
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_a_loss_of_power_without_an_archive() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
         disk: Some(Disk::new().unwrap()),
-        ..Plan::small()
+        ..LedgerPlan::small()
     };
-    assert_kept(&play(plan).await);
+    assert_survived_kills(&play(plan).await);
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_on_a_slow_disk() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap().slow(Duration::from_millis(50))),
-        ..Plan::small()
+        ..LedgerPlan::small()
     };
-    assert_kept(&play(plan).await);
+    assert_survived_kills(&play(plan).await);
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_on_a_disk_that_is_full_for_a_while() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap()),
         is_full_for_a_while: true,
-        ..Plan::small()
+        ..LedgerPlan::small()
     };
     let pairs = play(plan).await;
-    assert_kept(&pairs);
+    assert_survived_kills(&pairs);
     let refused: u64 = pairs.iter().map(|pair| pair.counts()[1]).sum();
     assert!(refused > 0, "nothing was refused, so the disk was not full");
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_when_connections_break_all_the_time() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap()),
-        cuts: 8,
-        ..Plan::small()
+        cut_every: 8,
+        ..LedgerPlan::small()
     };
-    assert_kept(&play(plan).await);
+    assert_survived_kills(&play(plan).await);
 }
 
 #[tokio::test]
 async fn everything_acknowledged_survives_friends_who_never_acknowledge() {
-    let plan = Plan {
-        habit: |_| Habit::Silent,
+    let plan = LedgerPlan {
+        kind: |_| RecipientKind::NeverAcks,
         disk: Some(Disk::new().unwrap()),
-        ..Plan::small()
+        ..LedgerPlan::small()
     };
-    assert_kept(&play(plan).await);
+    assert_survived_kills(&play(plan).await);
 }
 
 #[tokio::test]
 async fn on_a_disk_that_does_not_sync_the_ledger_does_not_add_up() {
-    let plan = Plan {
+    let plan = LedgerPlan {
         rounds: 3,
         disk: Some(Disk::new().unwrap().lying("messages")),
-        // A log of which any part is there is refused.
+        // The server would reject a log of which only random sectors survived.
         keeps_any: false,
-        ..Plan::small()
+        ..LedgerPlan::small()
     };
     let pairs = play(plan).await;
     let missing: usize = pairs.iter().map(|pair| pair.missing().len()).sum();

@@ -1,16 +1,16 @@
-//! Who sends: with stream management, so that it knows what is acknowledged; or without, as most did once.
+//! The sending clients of the ledger tests. Most use stream management to learn which messages are acknowledged.
 
 use std::cell::RefCell;
 
 use rookery_testkit::{Client, ClientError};
 
-use super::moment::Chance;
-use super::pair::{Pair, Window};
-use super::{Round, friend_of, name_of_sender};
-use crate::managed::{Managed, Return, SM, count};
-use crate::stage::text;
+use super::progress::SeededRng;
+use super::pair::{PairLedger, SenderWindow};
+use super::{Round, recipient_jid, sender_name};
+use crate::managed::{SmClient, ResumeOutcome, SM, count};
+use crate::support::text;
 
-/// Messages that a sender sends without having heard that they are acknowledged.
+/// Maximum number of unacknowledged messages for each sender.
 const WINDOW: usize = 20;
 const CLIENT: &str = "jabber:client";
 
@@ -18,101 +18,101 @@ const CLIENT: &str = "jabber:client";
 struct Sender<'a> {
     round: &'a Round<'a>,
     index: usize,
-    pair: &'a RefCell<Pair>,
-    managed: Managed,
-    window: Window,
+    pair: &'a RefCell<PairLedger>,
+    managed: SmClient,
+    window: SenderWindow,
 }
 
-/// Whether somebody sends without stream management.
+/// Whether this pair's sender uses no stream management.
 fn is_plain_sender(index: usize) -> bool {
     index % 10 == 9
 }
 
-/// Sends until the server is gone.
+/// Sends messages until the server goes down.
 pub(super) async fn send(
     round: &Round<'_>,
     index: usize,
-    pair: &RefCell<Pair>,
-    mut chance: Chance,
+    pair: &RefCell<PairLedger>,
+    mut rng: SeededRng,
 ) -> Result<(), ClientError> {
     if is_plain_sender(index) {
-        return send_without_acknowledgements(round, index, pair, &mut chance).await;
+        return send_without_acknowledgements(round, index, pair, &mut rng).await;
     }
     let mut sender = Sender::begin(round, index, pair).await?;
     loop {
         while sender.window.waiting.len() < WINDOW {
             let number = pair.borrow().sent + 1;
             pair.borrow_mut().sent = number;
-            let bytes = usize::try_from(chance.below(600)).unwrap_or_default();
+            let bytes = usize::try_from(rng.below(600)).unwrap_or_default();
             sender.window.waiting.push_back((number, bytes));
-            sender.tell(number, bytes).await?;
-            if chance.once_in(4) {
+            sender.send_message(number, bytes).await?;
+            if rng.once_in(4) {
                 break;
             }
         }
-        sender.ask().await?;
-        if chance.once_in(round.cuts) {
-            // The connection breaks while the server still works on what came by it.
+        sender.request_ack().await?;
+        if rng.once_in(round.cut_every) {
+            // Break the connection while the server is still processing its stanzas.
             drop(sender);
             sender = Sender::begin(round, index, pair).await?;
         }
         sender.until_acknowledged().await?;
-        round.moment.happened();
+        round.progress.increment();
     }
 }
 
-/// Sends one message after the other, and waits for the answer to a question between them.
+/// Sends short bursts of messages, with a ping round trip after each.
 async fn send_without_acknowledgements(
     round: &Round<'_>,
     index: usize,
-    pair: &RefCell<Pair>,
-    chance: &mut Chance,
+    pair: &RefCell<PairLedger>,
+    rng: &mut SeededRng,
 ) -> Result<(), ClientError> {
-    let name = name_of_sender(index);
+    let name = sender_name(index);
     let server = round.server();
     let account = (name.as_str(), "localhost");
     let password = rookery_testkit::Server::PASSWORD;
     let mut client = Client::log_in(server.c2s, &round.trust, account, password, "here").await?;
     loop {
-        for _ in 0..=chance.below(4) {
+        for _ in 0..=rng.below(4) {
             let number = pair.borrow().sent + 1;
             pair.borrow_mut().sent = number;
             client.send(message(index, number, 100)).await?;
         }
         client.ping("localhost").await?;
-        round.moment.happened();
+        round.progress.increment();
     }
 }
 
 fn message(index: usize, number: u64, bytes: usize) -> String {
-    let (to, text) = (friend_of(index), text(number, bytes));
+    let (to, text) = (recipient_jid(index), text(number, bytes));
     format!("<message to='{to}' type='chat' id='{number}'><body>{text}</body></message>")
 }
 
 // === impl Sender ===
 
 impl<'a> Sender<'a> {
-    /// Resumes the stream that it had, and sends again what did not arrive; or begins anew. Then it stays
-    /// unknown what arrived, and other numbers are used from now on.
+    /// Resumes the previous stream and resends unacknowledged messages, or starts a new session. In that case
+    /// their fate stays unknown, and their numbers are not reused.
     async fn begin(
         round: &'a Round<'a>,
         index: usize,
-        pair: &'a RefCell<Pair>,
+        pair: &'a RefCell<PairLedger>,
     ) -> Result<Self, ClientError> {
-        let (server, trust, name) = (round.server(), &round.trust, name_of_sender(index));
+        let (server, trust, name) = (round.server(), &round.trust, sender_name(index));
         let former = pair.borrow_mut().sender.take();
-        let mut window = Window::default();
+        let mut window = SenderWindow::default();
         let managed = match former {
-            None => Managed::log_in(server, trust, &name).await?,
+            None => SmClient::log_in(server, trust, &name).await?,
             Some((former, before)) => {
-                match Managed::come_back(server, trust, &name, former).await? {
-                    Return::Anew(managed) => {
+                match SmClient::resume(server, trust, &name, former).await? {
+                    ResumeOutcome::NewSession(managed) => {
                         pair.borrow_mut().failed += 1;
                         managed
                     }
-                    Return::Resumed(managed, count) => {
+                    ResumeOutcome::Resumed(managed, count) => {
                         window = before;
-                        round.has_resumed(pair);
+                        round.record_resumption(pair);
                         window.settle(count);
                         managed
                     }
@@ -126,32 +126,32 @@ impl<'a> Sender<'a> {
             managed,
             window,
         };
-        sender.note();
+        sender.save_state();
         for (number, bytes) in sender.window.waiting.clone() {
-            sender.tell(number, bytes).await?;
+            sender.send_message(number, bytes).await?;
         }
-        sender.ask().await?;
+        sender.request_ack().await?;
         Ok(sender)
     }
 
-    /// Notes how the stream can be resumed.
-    fn note(&self) {
-        let stream = (self.managed.former(), self.window.clone());
+    /// Saves the resumption state in the ledger.
+    fn save_state(&self) {
+        let stream = (self.managed.resume_state(), self.window.clone());
         self.pair.borrow_mut().sender = Some(stream);
     }
 
-    async fn tell(&mut self, number: u64, bytes: usize) -> Result<(), ClientError> {
-        self.note();
+    async fn send_message(&mut self, number: u64, bytes: usize) -> Result<(), ClientError> {
+        self.save_state();
         let message = message(self.index, number, bytes);
         self.managed.client.send(message).await
     }
 
-    async fn ask(&mut self) -> Result<(), ClientError> {
+    async fn request_ack(&mut self) -> Result<(), ClientError> {
         self.managed.client.send(format!("<r xmlns='{SM}'/>")).await
     }
 
-    /// Waits for an acknowledgement of something. The answer to a question can be that nothing new is: then
-    /// one comes unasked.
+    /// Waits until at least one more message is acknowledged. If the reply to `<r/>` covers nothing new, the
+    /// server sends another `<a/>` unrequested.
     async fn until_acknowledged(&mut self) -> Result<(), ClientError> {
         let before = self.window.acknowledged;
         while self.window.acknowledged == before && !self.window.waiting.is_empty() {
@@ -162,11 +162,11 @@ impl<'a> Sender<'a> {
             } else if element.is("message", CLIENT) {
                 assert_eq!(element.attribute("type"), Some("error"), "{element:?}");
                 self.pair.borrow_mut().refuse(&element);
-                self.round.refused.happened();
+                self.round.refused.increment();
             } else if element.is("r", SM) {
                 self.managed.acknowledge().await?;
             }
-            self.note();
+            self.save_state();
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Servers and clients as the tests of this folder need them.
+//! Helpers shared by the fault tests.
 
 use rookery_testkit::{Client, ClientError, Options, Server};
 use rookery_xml::Element;
