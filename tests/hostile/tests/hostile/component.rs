@@ -5,10 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use rookery_testkit::{Client, ClientError, Received};
 use sha1::{Digest as _, Sha1};
 
-use crate::row::Stage;
+use crate::row::ConnectionStage;
 use crate::template::COMPONENT;
 
-/// The component that there is.
+/// The domain of the test component.
 pub(crate) const NAME: &str = "harm.localhost";
 const SECRET: &str = "something wicked";
 
@@ -20,14 +20,14 @@ pub(crate) fn settings(address: SocketAddr) -> String {
     )
 }
 
-/// A connection at a stage.
-pub(crate) async fn bring(
+/// Connects as a component and negotiates up to `stage`.
+pub(crate) async fn negotiate(
     address: SocketAddr,
     source: IpAddr,
-    stage: Stage,
+    stage: ConnectionStage,
 ) -> Result<Client, ClientError> {
     let mut client = Client::connect_from(source, address).await?;
-    if stage == Stage::Component {
+    if stage == ConnectionStage::Component {
         return Ok(client);
     }
     client
@@ -37,7 +37,7 @@ pub(crate) async fn bring(
         Received::Header(header) => header,
         received => return Err(unexpected("a header", received)),
     };
-    if stage == Stage::Greeted {
+    if stage == ConnectionStage::Greeted {
         return Ok(client);
     }
     let id = header.split("id='").nth(1).unwrap_or_default();
@@ -50,7 +50,7 @@ pub(crate) async fn bring(
     Err(unexpected("<handshake/>", Received::Element(answer)))
 }
 
-/// The proof for the stream of this id.
+/// Builds the `<handshake/>` for this stream id.
 fn handshake(id: &str) -> String {
     let digest = Sha1::digest(format!("{id}{SECRET}"));
     let digits: Vec<String> = digest.iter().map(|byte| format!("{byte:02x}")).collect();

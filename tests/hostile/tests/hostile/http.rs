@@ -1,4 +1,4 @@
-//! HTTP that means harm: requests that two readers would read differently, files that are not what they say, and what breaks off.
+//! Hostile HTTP input: request smuggling, uploads that do not match their slot, and interrupted transfers.
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,13 +11,13 @@ use tokio::time::timeout;
 
 const UPLOAD: &str = "urn:xmpp:http:upload:0";
 
-struct Stage {
+struct HttpFixture {
     server: Server,
     romeo: Client,
 }
 
-impl Stage {
-    async fn set() -> Self {
+impl HttpFixture {
+    async fn start() -> Self {
         let options = Options {
             accounts: vec!["romeo".to_owned()],
             extra: "[uploads]\nbytes_per_account = 1000000\n".to_owned(),
@@ -28,12 +28,12 @@ impl Stage {
         Self { server, romeo }
     }
 
-    /// The paths of a slot: to put a file at, and to get it from.
+    /// Requests an upload slot, and returns its PUT and GET paths.
     async fn slot(&mut self, name: &str, size: usize) -> (String, String) {
-        let wish = format!(
+        let request = format!(
             "<iq id='slot' to='localhost' type='get'><request xmlns='{UPLOAD}' filename='{name}' size='{size}' content-type='image/png'/></iq>"
         );
-        let answer = self.romeo.ask("slot", wish).await.unwrap();
+        let answer = self.romeo.ask("slot", request).await.unwrap();
         let slot = answer
             .child("slot", UPLOAD)
             .unwrap_or_else(|| panic!("{answer:?}"));
@@ -56,7 +56,7 @@ impl Stage {
             .unwrap()
     }
 
-    /// How many files there are in the data directory, finished or not.
+    /// Counts the files in the upload directory, including partial ones.
     fn files(&self) -> usize {
         fn count(folder: &Path) -> usize {
             let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
@@ -76,10 +76,10 @@ impl Stage {
 
 #[tokio::test]
 async fn upload_that_breaks_off_leaves_nothing_behind() {
-    let mut stage = Stage::set().await;
+    let mut fixture = HttpFixture::start().await;
     for (size, is_reset) in [(500_000, false), (900_000, false), (700_000, true)] {
-        let (put, get) = stage.slot("half.png", size).await;
-        let mut socket = TcpStream::connect(stage.server.http).await.unwrap();
+        let (put, get) = fixture.slot("half.png", size).await;
+        let mut socket = TcpStream::connect(fixture.server.http).await.unwrap();
         let head = format!(
             "PUT {put} HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: {size}\r\n\r\n"
         );
@@ -93,58 +93,58 @@ async fn upload_that_breaks_off_leaves_nothing_behind() {
             socket.set_zero_linger().unwrap();
         }
         drop(socket);
-        assert_eq!(stage.get(&get, "").await.status, 404);
+        assert_eq!(fixture.get(&get, "").await.status, 404);
     }
     let refused = "rookery_uploads_total{outcome=\"refused\"}";
-    stage.server.until_metric(refused, 3.0).await.unwrap();
-    assert_eq!(stage.files(), 0);
+    fixture.server.until_metric(refused, 3.0).await.unwrap();
+    assert_eq!(fixture.files(), 0);
 }
 
 #[tokio::test]
 async fn slot_is_for_one_file_as_it_was_announced_xep_0363() {
-    let mut stage = Stage::set().await;
-    let (put, get) = stage.slot("a.png", 5).await;
-    assert_eq!(stage.put(&put, b"too long").await.status, 400);
+    let mut fixture = HttpFixture::start().await;
+    let (put, get) = fixture.slot("a.png", 5).await;
+    assert_eq!(fixture.put(&put, b"too long").await.status, 400);
     assert_eq!(
-        stage
+        fixture
             .put(&put.replace("size=5", "size=8"), b"too long")
             .await
             .status,
         403
     );
-    assert_eq!(stage.put(&get, b"hello").await.status, 403);
+    assert_eq!(fixture.put(&get, b"hello").await.status, 403);
     let typed = http::request(
-        stage.server.http,
+        fixture.server.http,
         ("PUT", &put),
         "Content-Type: text/html\r\n",
         b"hello",
     );
     assert_eq!(typed.await.unwrap().status, 415);
-    assert_eq!(stage.put(&put, b"hello").await.status, 201);
-    assert_eq!(stage.put(&put, b"other").await.status, 409);
-    assert_eq!(stage.get(&get, "").await.text(), "hello");
-    let head = http::request(stage.server.http, ("HEAD", &get), "", b"");
+    assert_eq!(fixture.put(&put, b"hello").await.status, 201);
+    assert_eq!(fixture.put(&put, b"other").await.status, 409);
+    assert_eq!(fixture.get(&get, "").await.text(), "hello");
+    let head = http::request(fixture.server.http, ("HEAD", &get), "", b"");
     let head = head.await.unwrap();
     assert_eq!(head.header("content-length"), Some("5"));
     assert!(head.body.is_empty());
 
-    let part = stage.get(&get, "Range: bytes=1-2\r\n").await;
+    let part = fixture.get(&get, "Range: bytes=1-2\r\n").await;
     assert_eq!((part.status, part.text()), (206, "el".to_owned()));
-    let beyond = stage.get(&get, "Range: bytes=9-\r\n").await;
+    let beyond = fixture.get(&get, "Range: bytes=9-\r\n").await;
     assert_eq!(
         (beyond.status, beyond.header("content-range")),
         (416, Some("bytes */5"))
     );
-    let several = stage.get(&get, "Range: bytes=0-0,2-2\r\n").await;
+    let several = fixture.get(&get, "Range: bytes=0-0,2-2\r\n").await;
     assert_eq!((several.status, several.text()), (200, "hello".to_owned()));
 }
 
 #[tokio::test]
 async fn file_that_could_run_in_a_browser_is_saved_and_its_name_stays_text() {
-    let mut stage = Stage::set().await;
-    let (put, get) = stage.slot("x&quot;; filename=&quot;y.html", 8).await;
-    assert_eq!(stage.put(&put, b"<script>").await.status, 201);
-    let got = stage.get(&get, "").await;
+    let mut fixture = HttpFixture::start().await;
+    let (put, get) = fixture.slot("x&quot;; filename=&quot;y.html", 8).await;
+    assert_eq!(fixture.put(&put, b"<script>").await.status, 201);
+    let got = fixture.get(&get, "").await;
     assert_eq!(got.header("content-type"), Some("application/octet-stream"));
     assert_eq!(got.header("x-content-type-options"), Some("nosniff"));
     assert!(
@@ -161,19 +161,19 @@ async fn file_that_could_run_in_a_browser_is_saved_and_its_name_stays_text() {
 
 #[tokio::test]
 async fn whoever_asks_for_many_slots_has_no_more_room_for_it() {
-    let mut stage = Stage::set().await;
+    let mut fixture = HttpFixture::start().await;
     let slots = [
-        stage.slot("a.png", 600_000).await,
-        stage.slot("b.png", 600_000).await,
+        fixture.slot("a.png", 600_000).await,
+        fixture.slot("b.png", 600_000).await,
     ];
     let file = vec![1; 600_000];
-    assert_eq!(stage.put(&slots[0].0, &file).await.status, 201);
-    assert_eq!(stage.put(&slots[1].0, &file).await.status, 507);
+    assert_eq!(fixture.put(&slots[0].0, &file).await.status, 201);
+    assert_eq!(fixture.put(&slots[1].0, &file).await.status, 507);
 }
 
 #[tokio::test]
 async fn no_path_leads_out_of_the_files() {
-    let stage = Stage::set().await;
+    let fixture = HttpFixture::start().await;
     for path in [
         "/upload/../secret",
         "/upload/..%2f..%2fsecret/x",
@@ -182,13 +182,13 @@ async fn no_path_leads_out_of_the_files() {
         "/converse/..%2f..%2fCargo.toml",
         "//etc/passwd",
     ] {
-        assert_eq!(stage.get(path, "").await.status, 404, "{path}");
+        assert_eq!(fixture.get(path, "").await.status, 404, "{path}");
     }
 }
 
 #[tokio::test]
 async fn request_that_could_be_read_in_two_ways_is_refused_rfc9112_s6_3() {
-    let stage = Stage::set().await;
+    let fixture = HttpFixture::start().await;
     let rest = "0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n";
     for headers in [
         "Content-Length: 4\r\nTransfer-Encoding: chunked",
@@ -200,7 +200,7 @@ async fn request_that_could_be_read_in_two_ways_is_refused_rfc9112_s6_3() {
             format!("POST /http-bind HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n\r\n{rest}");
         let answer = timeout(
             Duration::from_secs(20),
-            http::exchange(stage.server.http, request.as_bytes()),
+            http::exchange(fixture.server.http, request.as_bytes()),
         );
         let answer = answer.await.unwrap().unwrap();
         assert_eq!(answer.status, 400, "{headers}: {}", answer.head);
@@ -210,8 +210,8 @@ async fn request_that_could_be_read_in_two_ways_is_refused_rfc9112_s6_3() {
 
 #[tokio::test]
 async fn whoever_says_nothing_is_not_waited_for() {
-    let stage = Stage::set().await;
-    let mut socket = TcpStream::connect(stage.server.http).await.unwrap();
+    let fixture = HttpFixture::start().await;
+    let mut socket = TcpStream::connect(fixture.server.http).await.unwrap();
     socket.write_all(b"GET / HTTP/1.1\r\nHost: ").await.unwrap();
     let mut answer = Vec::new();
     let ended = timeout(Duration::from_secs(30), socket.read_to_end(&mut answer)).await;
@@ -220,9 +220,9 @@ async fn whoever_says_nothing_is_not_waited_for() {
 
 #[tokio::test]
 async fn request_that_is_too_large_ends_its_session_and_scripts_can_read_why() {
-    let stage = Stage::set().await;
+    let fixture = HttpFixture::start().await;
     let body = vec![b' '; 2 << 20];
-    let answer = http::request(stage.server.http, ("POST", "/http-bind"), "", &body);
+    let answer = http::request(fixture.server.http, ("POST", "/http-bind"), "", &body);
     let answer = answer.await.unwrap();
     assert!(answer.text().contains("type='terminate'"), "{answer:?}");
     assert_eq!(answer.header("access-control-allow-origin"), Some("*"));
@@ -230,21 +230,21 @@ async fn request_that_is_too_large_ends_its_session_and_scripts_can_read_why() {
 
 #[tokio::test]
 async fn the_page_is_there_for_those_who_only_look() {
-    let stage = Stage::set().await;
-    let page = http::request(stage.server.http, ("HEAD", "/"), "", b"");
+    let fixture = HttpFixture::start().await;
+    let page = http::request(fixture.server.http, ("HEAD", "/"), "", b"");
     let page = page.await.unwrap();
     assert_eq!((page.status, page.body.len()), (200, 0));
 }
 
 #[tokio::test]
 async fn a_websocket_opens_with_and_without_a_trailing_slash() {
-    let stage = Stage::set().await;
+    let fixture = HttpFixture::start().await;
     for path in ["/xmpp-websocket", "/xmpp-websocket/"] {
         let request = format!(
             "GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
              Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         );
-        let mut socket = TcpStream::connect(stage.server.http).await.unwrap();
+        let mut socket = TcpStream::connect(fixture.server.http).await.unwrap();
         socket.write_all(request.as_bytes()).await.unwrap();
         let mut status = [0; 12];
         socket.read_exact(&mut status).await.unwrap();

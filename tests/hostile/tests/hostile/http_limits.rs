@@ -1,4 +1,4 @@
-//! What a client can occupy through the HTTP listener without logging in: connections, memory and the log.
+//! Limits on the connections, memory and log lines that an unauthenticated HTTP client can consume.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ async fn connect(server: &Server, source: u8) -> TcpStream {
     socket.connect(server.http).await.unwrap()
 }
 
-/// Makes a request and keeps the connection. Returns the status, or nothing if the server closed the connection instead.
+/// Sends a request and keeps the connection. Returns the status, or `None` if the server closed the connection.
 async fn status(socket: &mut TcpStream, headers: &str) -> Option<u16> {
     let request = format!("OPTIONS /http-bind HTTP/1.1\r\nHost: localhost\r\n{headers}\r\n");
     socket.write_all(request.as_bytes()).await.ok()?;

@@ -1,69 +1,69 @@
-//! The table: what is sent where, and what the standard wants to happen.
+//! Parser for the table of hostile inputs and their expected outcomes.
 
-/// Where a connection is when the hostile bytes come.
+/// How far a connection is negotiated before the hostile input is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
-    /// A connection without TLS, on which nothing was said.
+pub(crate) enum ConnectionStage {
+    /// A TCP connection on which nothing has been sent.
     Tcp,
-    /// A stream without TLS, whose features have come.
+    /// An unencrypted stream, after its features.
     Clear,
-    /// TLS, in which nothing was said.
+    /// TLS is established, but no stream is open.
     Tls,
-    /// A stream in TLS, whose features have come.
+    /// An encrypted stream, after its features.
     Secured,
     /// Authenticated; the next stream is not open yet.
     Authenticated,
-    /// The stream after authentication, whose features have come.
+    /// The restarted stream after authentication, before resource binding.
     Reopened,
     /// A resource is bound.
     Bound,
-    /// A connection where components connect, on which nothing was said.
+    /// A connection to the component listener on which nothing has been sent.
     Component,
-    /// A component has sent its header, and has the answer.
+    /// A component has exchanged stream headers.
     Greeted,
-    /// A component has proved who it is.
+    /// A component has completed its handshake.
     Joined,
-    /// What happens is a function, which the row names.
+    /// The row names a function in `acts`, which makes its own connections.
     Act,
 }
 
-/// What is to happen.
+/// The expected response to a hostile input.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Outcome {
+pub(crate) enum ExpectedOutcome {
     /// A stream error of this condition, the end of the stream, the end of the connection.
     Stream(String),
-    /// A SASL failure of this condition; the stream goes on.
+    /// A SASL failure with this condition; the stream stays open.
     Sasl(String),
-    /// A stanza error of this condition; the stream goes on.
+    /// A stanza error with this condition; the stream stays open.
     Stanza(String),
-    /// An element of this name; the stream goes on.
+    /// An element with this name; the stream stays open.
     Element(String),
-    /// An answer of the type result.
+    /// An IQ result.
     Result,
-    /// Nothing; the stream goes on.
+    /// No response; the stream stays open.
     Ignored,
-    /// The bytes come back as a message or presence from the client's own full address.
+    /// The stanza is echoed with the client's own full JID in `from`.
     Stamped,
-    /// The end of the stream or of the connection, without a word more.
+    /// The stream or the connection closes without an error.
     Closed,
-    /// An alert of TLS, where XML was before.
+    /// A TLS alert instead of XML.
     Alert,
-    /// What the function of the row checks.
+    /// The row's act function succeeds.
     Holds,
 }
 
-/// One line.
+/// One test case from the table.
 #[derive(Clone, Debug)]
 pub(crate) struct Row {
     pub(crate) theme: &'static str,
     pub(crate) id: &'static str,
-    pub(crate) stage: Stage,
-    /// What is sent, one after the other, each after the outcome of the one before.
+    pub(crate) stage: ConnectionStage,
+    /// The inputs, in order. Each is sent after the outcome of the previous one.
     pub(crate) sent: Vec<&'static str>,
-    pub(crate) outcomes: Vec<Outcome>,
+    pub(crate) outcomes: Vec<ExpectedOutcome>,
 }
 
-/// A theme and its file.
+/// The name and contents of each table file.
 const FILES: &[(&str, &str)] = &[
     ("headers", include_str!("../../table/headers.tsv")),
     ("restricted", include_str!("../../table/restricted.tsv")),
@@ -88,7 +88,7 @@ const FILES: &[(&str, &str)] = &[
 // === impl Row ===
 
 impl Row {
-    /// All rows, theme by theme.
+    /// All rows, grouped by file.
     pub(crate) fn all() -> Vec<Vec<Self>> {
         FILES
             .iter()
@@ -96,7 +96,7 @@ impl Row {
             .collect()
     }
 
-    /// What went wrong, with the row's name.
+    /// Formats a failure message with the row's name.
     pub(crate) fn failure(&self, what: &str) -> String {
         format!("{}/{}: {:?}: {what}", self.theme, self.id, self.outcomes)
     }
@@ -117,18 +117,18 @@ impl Row {
         let row = Self {
             theme,
             id,
-            stage: Stage::parse(stage).unwrap_or_else(|| panic!("{theme}: {id}: {stage}")),
+            stage: ConnectionStage::parse(stage).unwrap_or_else(|| panic!("{theme}: {id}: {stage}")),
             sent: sent.split("{then}").collect(),
-            outcomes: outcomes.split(' ').map(Outcome::parse).collect(),
+            outcomes: outcomes.split(' ').map(ExpectedOutcome::parse).collect(),
         };
         assert_eq!(row.sent.len(), row.outcomes.len(), "{theme}: {id}");
         row
     }
 }
 
-// === impl Stage ===
+// === impl ConnectionStage ===
 
-impl Stage {
+impl ConnectionStage {
     fn parse(name: &str) -> Option<Self> {
         Some(match name {
             "tcp" => Self::Tcp,
@@ -147,9 +147,9 @@ impl Stage {
     }
 }
 
-// === impl Outcome ===
+// === impl ExpectedOutcome ===
 
-impl Outcome {
+impl ExpectedOutcome {
     fn parse(text: &str) -> Self {
         match text.split_once(':') {
             Some(("stream", condition)) => Self::Stream(condition.to_owned()),

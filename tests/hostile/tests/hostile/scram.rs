@@ -1,5 +1,5 @@
-//! The client's side of SCRAM-SHA-256 (RFC 5802, RFC 7677): it says what it is told to say, and proves it
-//! rightly, so that nothing but what was said can be refused.
+//! A SCRAM-SHA-256 client (RFC 5802, RFC 7677) with overridable fields. Its proof is always computed correctly,
+//! so only the overridden field can cause a failure.
 
 use std::error::Error;
 
@@ -13,25 +13,25 @@ use sha2::{Digest as _, Sha256};
 const SASL: &str = "urn:ietf:params:xml:ns:xmpp-sasl";
 const NONCE: &str = "rOprNGfwEbeRWgbNEkqO";
 
-/// What a client says in an exchange.
+/// The fields that the client sends in one SCRAM exchange.
 #[derive(Clone, Debug)]
-pub(crate) struct Attempt {
+pub(crate) struct ScramAttempt {
     pub(crate) mechanism: &'static str,
     /// The GS2 header of the first message.
     pub(crate) header: &'static str,
-    /// What the last message says it was.
+    /// The GS2 header as repeated in the final message.
     pub(crate) repeated: &'static str,
     /// The data of the channel binding.
     pub(crate) data: Vec<u8>,
-    /// The nonce of the last message, if it is not the one that the server made longer.
+    /// A nonce for the final message, instead of the one from the server's challenge.
     pub(crate) nonce: Option<&'static str>,
 }
 
-// === impl Attempt ===
+// === impl ScramAttempt ===
 
-impl Attempt {
-    /// An exchange that is right, if the header is and the data belong to it.
-    pub(crate) fn right(header: &'static str, data: &[u8]) -> Self {
+impl ScramAttempt {
+    /// An exchange that is valid if the header is valid and `data` matches it.
+    pub(crate) fn valid(header: &'static str, data: &[u8]) -> Self {
         Self {
             mechanism: if header.starts_with('p') {
                 "SCRAM-SHA-256-PLUS"
@@ -45,7 +45,7 @@ impl Attempt {
         }
     }
 
-    /// What comes of it: `success`, or the condition of the failure.
+    /// Runs the exchange. Returns `success`, or the failure condition.
     pub(crate) async fn play(
         &self,
         client: &mut Client,

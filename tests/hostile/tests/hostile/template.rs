@@ -1,4 +1,4 @@
-//! What a row sends, written out: `{open}`, `{repeat 1000 <a>}`, `{bytes C3 28}`, `{base64 n,,n=x}`.
+//! Expands the placeholders in a row's input: `{open}`, `{repeat 1000 <a>}`, `{bytes C3 28}`, `{base64 n,,n=x}`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -12,7 +12,7 @@ const OPEN: &str = "<?xml version='1.0'?><stream:stream to='localhost' version='
 pub(crate) const COMPONENT: &str = "xmlns='jabber:component:accept' \
                                     xmlns:stream='http://etherx.jabber.org/streams'";
 
-/// Writes out a template for a user, whose session has this address if there is one.
+/// Expands a template for `user`. `full` is the session's full JID, or empty if no resource is bound.
 pub(crate) fn expand(template: &str, user: &str, full: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut rest = template;
@@ -26,7 +26,7 @@ pub(crate) fn expand(template: &str, user: &str, full: &str) -> Vec<u8> {
     out
 }
 
-/// What stands before the brace that closes, and what after it.
+/// Splits a text at the matching closing brace.
 fn split_at_brace(text: &str) -> (&str, &str) {
     let mut depth = 1;
     for (index, byte) in text.bytes().enumerate() {

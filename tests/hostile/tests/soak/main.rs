@@ -1,17 +1,18 @@
-//! A server under everything at once, for long: people who talk, people who come and go, people who do not
-//! read, people who mean harm, phones whose streams are resumed (XEP-0198) or not, with their archives, carbons
-//! and push. Memory, descriptors and the time of a message stay as they were.
+//! Soak test: memory, file descriptors and message latency must stay stable under a long mixed load.
 //!
-//! It takes a minute and a quarter. The long form is
+//! The load has chatting users, short sessions, slow readers, hostile clients, and mobile clients that use
+//! stream resumption (XEP-0198), the archive, carbons and push.
+//!
+//! The default run takes 75 seconds. For a long run, use
 //! `SOAK_MINUTES=30 cargo test --release --package rookery-hostile --test soak -- --nocapture`, after
 //! `cargo build --release --package rookery-server`.
 
 #![cfg(test)]
 
-mod harm;
-mod people;
+mod attackers;
+mod users;
 mod phones;
-mod vitals;
+mod stats;
 
 use std::time::Duration;
 
@@ -20,55 +21,55 @@ use futures_util::future::{LocalBoxFuture, join, join_all};
 use rookery_testkit::{Options, Server};
 use tokio::time::Instant;
 
-use crate::phones::Phones;
-use crate::vitals::Vitals;
+use crate::phones::PhoneCounters;
+use crate::stats::SoakStats;
 
-/// How many people talk to each other all the time: an even number.
+/// Number of users that chat continuously, in pairs. Must be even.
 const TALKERS: usize = 20;
-const PASSERS_BY: usize = 4;
+const VISITORS: usize = 4;
 const SLOW_READERS: usize = 2;
 const ATTACKERS: usize = 3;
 const PHONES: usize = 6;
 
-/// In how many windows the time is cut. The first five are for warming up, the others are compared.
+/// Number of measurement windows. The first five are warm-up, and the rest are compared.
 const WINDOWS: u32 = 15;
 const WARM_UP: usize = 5;
-const SHORT: Duration = Duration::from_secs(75);
+const DEFAULT_DURATION: Duration = Duration::from_secs(75);
 
-/// What the people of a soak know.
-struct Soak {
+/// State shared by all clients of the soak test.
+struct SoakContext {
     server: Server,
-    vitals: Vitals,
-    phones: Phones,
+    stats: SoakStats,
+    phones: PhoneCounters,
     start: Instant,
-    /// When everybody leaves.
+    /// When the clients stop.
     end: Instant,
 }
 
-// === impl Soak ===
+// === impl SoakContext ===
 
-impl Soak {
-    fn goes_on(&self) -> bool {
+impl SoakContext {
+    fn is_running(&self) -> bool {
         Instant::now() < self.end
     }
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "who starts a test has no other way to tell it something"
+    reason = "tests are configured through the environment"
 )]
 fn length() -> Duration {
     let minutes = std::env::var("SOAK_MINUTES").ok();
-    minutes.map_or(SHORT, |minutes| {
+    minutes.map_or(DEFAULT_DURATION, |minutes| {
         Duration::from_secs(60 * minutes.parse::<u64>().unwrap())
     })
 }
 
 async fn server() -> Server {
-    let talkers = (0..TALKERS).map(people::talker);
-    let others = (0..PASSERS_BY).map(people::passer_by);
-    let slow = (0..SLOW_READERS).flat_map(|number| [people::slow(number), people::flooder(number)]);
-    let attackers = (0..ATTACKERS).map(harm::attacker);
+    let talkers = (0..TALKERS).map(users::talker);
+    let others = (0..VISITORS).map(users::visitor);
+    let slow = (0..SLOW_READERS).flat_map(|number| [users::slow(number), users::flooder(number)]);
+    let attackers = (0..ATTACKERS).map(attackers::attacker);
     let phones = (0..PHONES).flat_map(|number| [phones::phone(number), phones::caller(number)]);
     let phones = phones.chain([phones::SERVICE.to_owned()]);
     let options = Options {
@@ -87,8 +88,8 @@ async fn server() -> Server {
     Server::start(options).await.unwrap()
 }
 
-/// Nobody is left, and every descriptor that was opened for somebody is closed.
-async fn assert_left(soak: &Soak, descriptors: usize) {
+/// Asserts that no sessions, connections or file descriptors have leaked.
+async fn assert_no_leaks(soak: &SoakContext, descriptors: usize) {
     soak.server
         .until_metric("rookery_sessions", 0.0)
         .await
@@ -100,8 +101,8 @@ async fn assert_left(soak: &Soak, descriptors: usize) {
     for nothing in ["rookery_sm_detached_sessions", "rookery_sm_unacked_stanzas"] {
         soak.server.until_metric(nothing, 0.0).await.unwrap();
     }
-    let open = soak.vitals.descriptors(soak.server.pid());
-    // The store opens some for itself when it first needs them.
+    let open = soak.stats.descriptors(soak.server.pid());
+    // The store opens a few files lazily.
     assert!(
         open <= descriptors + 8,
         "{open} descriptors after, {descriptors} before"
@@ -120,7 +121,7 @@ async fn assert_left(soak: &Soak, descriptors: usize) {
 async fn memory_descriptors_and_times_stay_as_they_were() {
     let server = server().await;
     server
-        .log_in(&people::talker(0), "first")
+        .log_in(&users::talker(0), "first")
         .await
         .unwrap()
         .log_out()
@@ -130,30 +131,30 @@ async fn memory_descriptors_and_times_stay_as_they_were() {
         .until_metric("rookery_connections{listener=\"c2s\"}", 0.0)
         .await
         .unwrap();
-    let vitals = Vitals::default();
-    let descriptors = vitals.descriptors(server.pid());
+    let stats = SoakStats::default();
+    let descriptors = stats.descriptors(server.pid());
     let start = Instant::now();
-    let soak = Soak {
+    let soak = SoakContext {
         server,
-        vitals,
-        phones: Phones::default(),
+        stats,
+        phones: PhoneCounters::default(),
         start,
         end: start + length(),
     };
 
-    let mut cast: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
-    cast.extend((0..TALKERS).map(|number| people::talks(&soak, number).boxed_local()));
-    cast.extend((0..PASSERS_BY).map(|number| people::comes_and_goes(&soak, number).boxed_local()));
-    cast.extend((0..SLOW_READERS).map(|number| people::does_not_read(&soak, number).boxed_local()));
-    cast.extend((0..ATTACKERS).map(|number| harm::attacks(&soak, number).boxed_local()));
-    cast.extend((0..PHONES).map(|number| phones::carries(&soak, number).boxed_local()));
-    cast.extend((0..PHONES).map(|number| phones::calls(&soak, number).boxed_local()));
-    cast.push(phones::serves(&soak).boxed_local());
-    let watch = soak.vitals.watch(&soak.server, length() / WINDOWS, WINDOWS);
-    join(join_all(cast), watch).await;
+    let mut clients: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
+    clients.extend((0..TALKERS).map(|number| users::run_talker(&soak, number).boxed_local()));
+    clients.extend((0..VISITORS).map(|number| users::run_visitor(&soak, number).boxed_local()));
+    clients.extend((0..SLOW_READERS).map(|number| users::run_slow_reader(&soak, number).boxed_local()));
+    clients.extend((0..ATTACKERS).map(|number| attackers::attacks(&soak, number).boxed_local()));
+    clients.extend((0..PHONES).map(|number| phones::run_phone(&soak, number).boxed_local()));
+    clients.extend((0..PHONES).map(|number| phones::message_phone(&soak, number).boxed_local()));
+    clients.push(phones::run_push_service(&soak).boxed_local());
+    let watch = soak.stats.watch(&soak.server, length() / WINDOWS, WINDOWS);
+    join(join_all(clients), watch).await;
 
-    soak.vitals.assert_all_heard();
+    soak.stats.assert_all_received();
     soak.phones.assert_used();
-    soak.vitals.assert_steady(WARM_UP);
-    assert_left(&soak, descriptors).await;
+    soak.stats.assert_steady(WARM_UP);
+    assert_no_leaks(&soak, descriptors).await;
 }

@@ -1,5 +1,5 @@
-//! Phones: their connections break and come back, or do not; what was said meanwhile waits for them, is found
-//! in the archive, is copied to their other device, and calls them.
+//! Mobile clients of the soak test. They lose their connections and usually resume, and they exercise queued
+//! delivery, the archive, carbons and push notifications.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -7,18 +7,18 @@ use std::time::Duration;
 use rookery_testkit::{Client, ClientError, Received, Server};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::Soak;
+use crate::SoakContext;
 
 const SM: &str = "urn:xmpp:sm:3";
 const CLIENT: &str = "jabber:client";
-/// Somebody says something to a phone this often.
-const PACE: Duration = Duration::from_millis(100);
-/// What a phone hears before its connection breaks.
-const HEARD: u32 = 30;
-/// How long it is away then. The server keeps its session for `resume_timeout_seconds`, which is longer.
-const AWAY: Duration = Duration::from_secs(1);
-/// Every so many times it has forgotten its stream: the session that waits for it ends by itself.
-const FORGETS: u32 = 4;
+/// Interval between messages to a phone.
+const SEND_INTERVAL: Duration = Duration::from_millis(100);
+/// Number of stanzas that a phone receives before its connection breaks.
+const STANZAS_PER_CONNECTION: u32 = 30;
+/// How long a phone stays offline. Shorter than the server's `resume_timeout_seconds`.
+const OFFLINE_TIME: Duration = Duration::from_secs(1);
+/// One in this many reconnects starts a new session, and abandons the detached one.
+const NEW_SESSION_EVERY: u32 = 4;
 
 pub(crate) fn phone(number: usize) -> String {
     format!("phone{number}")
@@ -28,31 +28,31 @@ pub(crate) fn caller(number: usize) -> String {
     format!("caller{number}")
 }
 
-/// The account that plays the push service of all phones.
+/// The account that acts as the push service for all phones.
 pub(crate) const SERVICE: &str = "service";
 
-/// What the server does for phones has happened so often.
+/// Counts resumptions, archive pages, carbons and push notifications.
 #[derive(Debug, Default)]
-pub(crate) struct Phones {
+pub(crate) struct PhoneCounters {
     resumed: Cell<u64>,
     pages: Cell<u64>,
-    copies: Cell<u64>,
-    calls: Cell<u64>,
+    carbons: Cell<u64>,
+    pushes: Cell<u64>,
 }
 
-/// A phone with its stream.
+/// A mobile client with stream management.
 struct Phone {
     client: Client,
     id: String,
     received: u32,
 }
 
-// === impl Phones ===
+// === impl PhoneCounters ===
 
-impl Phones {
-    /// All of it did happen.
+impl PhoneCounters {
+    /// Asserts that each feature was exercised.
     pub(crate) fn assert_used(&self) {
-        for count in [&self.resumed, &self.pages, &self.copies, &self.calls] {
+        for count in [&self.resumed, &self.pages, &self.carbons, &self.pushes] {
             assert!(count.get() > 0, "{self:?}");
         }
         println!("{self:?}");
@@ -70,7 +70,7 @@ impl Phone {
         Self::enable(server.log_in(name, "phone").await?).await
     }
 
-    /// Enables everything, and becomes available.
+    /// Enables stream management, push and carbons, and sends initial presence.
     async fn enable(mut client: Client) -> Result<Self, ClientError> {
         client
             .send(format!("<enable xmlns='{SM}' resume='true'/>"))
@@ -89,9 +89,9 @@ impl Phone {
         Ok(phone)
     }
 
-    /// Resumes the stream, or begins anew.
-    async fn come_back(
-        soak: &Soak,
+    /// Resumes the stream, or starts a new session if that fails.
+    async fn resume(
+        soak: &SoakContext,
         name: &str,
         (id, received): (String, u32),
     ) -> Result<Self, ClientError> {
@@ -117,13 +117,13 @@ impl Phone {
         Self::enable(client).await
     }
 
-    /// Hears so much, acknowledges it, and looks at the last page of its archive.
-    async fn live(&mut self, soak: &Soak) -> Result<(), ClientError> {
+    /// Requests the last archive page, then receives and acknowledges a fixed number of stanzas.
+    async fn live(&mut self, soak: &SoakContext) -> Result<(), ClientError> {
         let query = "<iq type='set' id='m'><query xmlns='urn:xmpp:mam:2'>\
                      <set xmlns='http://jabber.org/protocol/rsm'><max>20</max><before/></set></query></iq>";
         self.client.send(query).await?;
         let before = self.received;
-        while self.received < before + HEARD {
+        while self.received < before + STANZAS_PER_CONNECTION {
             let element = self.client.element().await?;
             if element.namespace() == CLIENT {
                 self.received += 1;
@@ -132,7 +132,7 @@ impl Phone {
                 count(&soak.phones.pages);
             }
             if element.child("sent", "urn:xmpp:carbons:2").is_some() {
-                count(&soak.phones.copies);
+                count(&soak.phones.carbons);
             }
             if element.is("r", SM) || self.received.is_multiple_of(10) {
                 let acknowledge = format!("<a xmlns='{SM}' h='{}'/>", self.received);
@@ -143,36 +143,36 @@ impl Phone {
     }
 }
 
-/// A phone, until the end. Its connection breaks in the middle of whatever comes.
-pub(crate) async fn carries(soak: &Soak, number: usize) {
+/// Runs a phone until the test ends, repeatedly dropping its connection while stanzas are in flight.
+pub(crate) async fn run_phone(soak: &SoakContext, number: usize) {
     let name = phone(number);
     let mut phone = Phone::begin(&soak.server, &name).await.unwrap();
-    let mut journeys = 0;
-    while soak.goes_on() {
+    let mut reconnects = 0;
+    while soak.is_running() {
         phone.live(soak).await.unwrap();
         let former = (phone.id.clone(), phone.received);
         drop(phone);
-        journeys += 1;
-        let back = Instant::now() + AWAY;
+        reconnects += 1;
+        let back = Instant::now() + OFFLINE_TIME;
         tokio::time::sleep_until(back).await;
-        phone = match journeys % FORGETS {
+        phone = match reconnects % NEW_SESSION_EVERY {
             0 => Phone::begin(&soak.server, &name).await.unwrap(),
-            _ => Phone::come_back(soak, &name, former).await.unwrap(),
+            _ => Phone::resume(soak, &name, former).await.unwrap(),
         };
-        soak.vitals.visited();
+        soak.stats.visited();
     }
     phone.client.log_out().await.unwrap();
 }
 
-/// Talks to a phone until a while after the end, from the account of somebody else and from its other device.
-pub(crate) async fn calls(soak: &Soak, number: usize) {
+/// Sends messages to a phone from another account, and from the phone's second device to trigger carbons.
+pub(crate) async fn message_phone(soak: &SoakContext, number: usize) {
     let to = format!("{}@localhost", phone(number));
     let mut caller = soak.server.log_in(&caller(number), "desk").await.unwrap();
     let mut device = soak.server.log_in(&phone(number), "desk").await.unwrap();
-    let mut pace = interval(PACE);
+    let mut pace = interval(SEND_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // Phones hear something until they notice the end.
-    let end = soak.end + 3 * AWAY;
+    // Continue past the end, because a phone checks the time only after it has received enough stanzas.
+    let end = soak.end + 3 * OFFLINE_TIME;
     while Instant::now() < end {
         tokio::select! {
             _ = pace.tick() => {
@@ -186,10 +186,10 @@ pub(crate) async fn calls(soak: &Soak, number: usize) {
     device.log_out().await.unwrap();
 }
 
-/// Takes the calls for phones, as a push service does.
-pub(crate) async fn serves(soak: &Soak) {
+/// Acts as the push service: counts and answers push notifications.
+pub(crate) async fn run_push_service(soak: &SoakContext) {
     let mut service = soak.server.log_in(SERVICE, "app").await.unwrap();
-    let end = soak.end + 3 * AWAY;
+    let end = soak.end + 3 * OFFLINE_TIME;
     while let Ok(received) = service.receive_until(end).await {
         let Received::Element(iq) = received else {
             panic!("{received:?}");
@@ -197,7 +197,7 @@ pub(crate) async fn serves(soak: &Soak) {
         if iq.name() != "iq" || iq.attribute("type") != Some("set") {
             continue;
         }
-        count(&soak.phones.calls);
+        count(&soak.phones.pushes);
         let (from, id) = (iq.attribute("from").unwrap(), iq.attribute("id").unwrap());
         let answer = format!("<iq type='result' to='{from}' id='{id}'/>");
         service.send(answer).await.unwrap();

@@ -1,4 +1,4 @@
-//! Exchanges of SCRAM in which everything is right but one thing (RFC 5802 §5, §6, RFC 5929, RFC 9266).
+//! SCRAM exchanges that are valid except for one detail (RFC 5802 §5, §6, RFC 5929, RFC 9266).
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -6,17 +6,17 @@ use std::net::IpAddr;
 use rookery_testkit::Client;
 use sha2::{Digest as _, Sha256};
 
-use super::{Verdict, check};
-use crate::company::Company;
-use crate::row::Stage;
-use crate::scram::Attempt;
+use super::{ActResult, check};
+use crate::servers::TestServers;
+use crate::row::ConnectionStage;
+use crate::scram::ScramAttempt;
 
 const USER: &str = "bound";
 const EXPORTER: &str = "p=tls-exporter,,";
 const END_POINT: &str = "p=tls-server-end-point,,";
 
-async fn secured(company: &Company, source: IpAddr) -> Result<Client, Box<dyn Error>> {
-    Ok(Company::bring(&company.server, source, USER, Stage::Secured).await?)
+async fn secured(servers: &TestServers, source: IpAddr) -> Result<Client, Box<dyn Error>> {
+    Ok(TestServers::negotiate(&servers.server, source, USER, ConnectionStage::Secured).await?)
 }
 
 fn exporter(client: &Client) -> Result<[u8; 32], Box<dyn Error>> {
@@ -29,110 +29,111 @@ fn end_point(client: &Client) -> Result<Vec<u8>, Box<dyn Error>> {
     Ok(Sha256::digest(certificate).to_vec())
 }
 
-/// Plays an attempt on a connection, and holds what comes of it against what has to.
-async fn comes_to(client: &mut Client, attempt: &Attempt, wanted: &str) -> Verdict {
+/// Runs a SCRAM attempt, and checks that its outcome is `wanted`.
+async fn expect_outcome(client: &mut Client, attempt: &ScramAttempt, wanted: &str) -> ActResult {
     let verdict = attempt.play(client, USER).await?;
     check(verdict == wanted, format!("{attempt:?}: {verdict}"))
 }
 
-pub(super) async fn what_is_right_in_all_is_accepted(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = secured(company, source).await?;
-    comes_to(&mut client, &Attempt::right("n,,", &[]), "success").await?;
-    let mut client = secured(company, source).await?;
-    let bound = Attempt::right(EXPORTER, &exporter(&client)?);
-    comes_to(&mut client, &bound, "success").await?;
-    let mut client = secured(company, source).await?;
-    let bound = Attempt::right(END_POINT, &end_point(&client)?);
-    comes_to(&mut client, &bound, "success").await
+/// Control case: valid exchanges succeed without channel binding and with each binding type.
+pub(super) async fn what_is_right_in_all_is_accepted(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = secured(servers, source).await?;
+    expect_outcome(&mut client, &ScramAttempt::valid("n,,", &[]), "success").await?;
+    let mut client = secured(servers, source).await?;
+    let bound = ScramAttempt::valid(EXPORTER, &exporter(&client)?);
+    expect_outcome(&mut client, &bound, "success").await?;
+    let mut client = secured(servers, source).await?;
+    let bound = ScramAttempt::valid(END_POINT, &end_point(&client)?);
+    expect_outcome(&mut client, &bound, "success").await
 }
 
-/// Whoever sits in between has a connection to each side, and no way to make them the same.
+/// A man in the middle has one TLS connection to each side, and their exporter values differ.
 pub(super) async fn a_proof_for_another_connection_is_refused(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let other = exporter(&secured(company, source).await?)?;
-    let mut client = secured(company, source).await?;
-    comes_to(
+) -> ActResult {
+    let other = exporter(&secured(servers, source).await?)?;
+    let mut client = secured(servers, source).await?;
+    expect_outcome(
         &mut client,
-        &Attempt::right(EXPORTER, &other),
+        &ScramAttempt::valid(EXPORTER, &other),
         "not-authorized",
     )
     .await?;
-    let none = Attempt::right(EXPORTER, &[]);
-    comes_to(&mut client, &none, "not-authorized").await?;
+    let none = ScramAttempt::valid(EXPORTER, &[]);
+    expect_outcome(&mut client, &none, "not-authorized").await?;
     let longer = [&exporter(&client)?[..], &[0]].concat();
-    let longer = Attempt::right(EXPORTER, &longer);
-    comes_to(&mut client, &longer, "not-authorized").await
+    let longer = ScramAttempt::valid(EXPORTER, &longer);
+    expect_outcome(&mut client, &longer, "not-authorized").await
 }
 
 pub(super) async fn a_proof_for_another_certificate_is_refused(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = secured(company, source).await?;
+) -> ActResult {
+    let mut client = secured(servers, source).await?;
     let other = Sha256::digest(b"the certificate of somebody in between").to_vec();
-    comes_to(
+    expect_outcome(
         &mut client,
-        &Attempt::right(END_POINT, &other),
+        &ScramAttempt::valid(END_POINT, &other),
         "not-authorized",
     )
     .await?;
-    // Data of one type under the name of the other.
-    let swapped = Attempt::right(END_POINT, &exporter(&client)?);
-    comes_to(&mut client, &swapped, "not-authorized").await
+    // Send `tls-exporter` data under the name `tls-server-end-point`.
+    let swapped = ScramAttempt::valid(END_POINT, &exporter(&client)?);
+    expect_outcome(&mut client, &swapped, "not-authorized").await
 }
 
-/// The flag says that no binding was offered, and one was: somebody took it from the list.
+/// The `y` flag claims that the server offered no channel binding. It did, so the mechanism list was tampered with.
 pub(super) async fn a_downgrade_is_refused_whatever_is_proved(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = secured(company, source).await?;
-    comes_to(&mut client, &Attempt::right("y,,", &[]), "not-authorized").await?;
-    let plus = Attempt {
+) -> ActResult {
+    let mut client = secured(servers, source).await?;
+    expect_outcome(&mut client, &ScramAttempt::valid("y,,", &[]), "not-authorized").await?;
+    let plus = ScramAttempt {
         mechanism: "SCRAM-SHA-256-PLUS",
-        ..Attempt::right("y,,", &[])
+        ..ScramAttempt::valid("y,,", &[])
     };
-    comes_to(&mut client, &plus, "not-authorized").await
+    expect_outcome(&mut client, &plus, "not-authorized").await
 }
 
-/// Both messages have to say the same of the binding, or somebody changed one of them.
-pub(super) async fn a_header_that_changed_is_refused(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = secured(company, source).await?;
+/// The GS2 header must be the same in both client messages; otherwise one of them was modified.
+pub(super) async fn a_header_that_changed_is_refused(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = secured(servers, source).await?;
     let data = exporter(&client)?.to_vec();
     let attempts = [
-        Attempt {
+        ScramAttempt {
             repeated: "y,,",
-            ..Attempt::right("n,,", &[])
+            ..ScramAttempt::valid("n,,", &[])
         },
-        Attempt {
+        ScramAttempt {
             repeated: EXPORTER,
             data,
-            ..Attempt::right("n,,", &[])
+            ..ScramAttempt::valid("n,,", &[])
         },
     ];
     for attempt in &attempts {
-        comes_to(&mut client, attempt, "not-authorized").await?;
+        expect_outcome(&mut client, attempt, "not-authorized").await?;
     }
-    let stripped = Attempt {
+    let stripped = ScramAttempt {
         repeated: "n,,",
-        ..Attempt::right(EXPORTER, &[])
+        ..ScramAttempt::valid(EXPORTER, &[])
     };
-    comes_to(&mut client, &stripped, "not-authorized").await
+    expect_outcome(&mut client, &stripped, "not-authorized").await
 }
 
 pub(super) async fn a_nonce_without_the_servers_part_is_refused(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = secured(company, source).await?;
+) -> ActResult {
+    let mut client = secured(servers, source).await?;
     for nonce in ["rOprNGfwEbeRWgbNEkqO", "another", "x"] {
-        let attempt = Attempt {
+        let attempt = ScramAttempt {
             nonce: Some(nonce),
-            ..Attempt::right("n,,", &[])
+            ..ScramAttempt::valid("n,,", &[])
         };
-        comes_to(&mut client, &attempt, "not-authorized").await?;
+        expect_outcome(&mut client, &attempt, "not-authorized").await?;
     }
     Ok(())
 }

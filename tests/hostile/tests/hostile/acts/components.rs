@@ -1,4 +1,4 @@
-//! Components that take more than they are given, at servers of their own.
+//! Components that exceed their limits. Each act starts its own server.
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
@@ -8,10 +8,10 @@ use rookery_testkit::{Client, ClientError, Disk, Options, Received, Server, free
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{LONG, Verdict, bound, check, has_error, received};
-use crate::company::{self, Company, Witness};
+use super::{LONG_TIMEOUT, ActResult, bound, check, has_error, received};
+use crate::servers::{self, TestServers, Canary};
 use crate::component::{self, NAME};
-use crate::row::Stage;
+use crate::row::ConnectionStage;
 
 /// How many messages a component sends without a pause.
 const FLOOD: usize = 8_000;
@@ -19,7 +19,7 @@ const FLOOD: usize = 8_000;
 /// How often one address may connect in a minute.
 const ATTEMPTS: usize = 10;
 
-/// A server with the component, and where that connects.
+/// Starts a server with the component, and returns it with the component listener's address.
 async fn with_component(
     more: &str,
     accounts: &[&str],
@@ -30,20 +30,21 @@ async fn with_component(
         &format!("[listener.component]\n{more}"),
         1,
     );
-    Ok((Company::alone(&settings, accounts).await?, address))
+    Ok((TestServers::dedicated(&settings, accounts).await?, address))
 }
 
+/// The per-address connection rate limits guesses of the component secret.
 pub(super) async fn secrets_are_guessed_only_so_often(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let limit = format!("connections_per_address_and_minute = {ATTEMPTS}\n");
     let (server, address) = with_component(&limit, &[]).await?;
-    // A slow machine gives some attempts back meanwhile.
+    // On a slow machine, the rate limit refills during the loop.
     let mut refused = false;
     for _ in 0..3 * ATTEMPTS {
-        // Accepted by the system, and closed by the server without a word.
-        let mut guess = match component::bring(address, source, Stage::Greeted).await {
+        // The kernel accepts the connection, and the server closes it without sending anything.
+        let mut guess = match component::negotiate(address, source, ConnectionStage::Greeted).await {
             Ok(guess) => guess,
             Err(ClientError::Unexpected { received, .. }) if *received == Received::Closed => {
                 refused = true;
@@ -56,11 +57,11 @@ pub(super) async fn secrets_are_guessed_only_so_often(
             Err(error) => return Err(error.into()),
         };
         guess.send("<handshake>guess</handshake>").await?;
-        // It does not wait for the end: with time, attempts are given back.
+        // Do not wait for the close: the rate limit would refill meanwhile.
         check(guess.element().await?.name() == "error", "no error")?;
     }
-    check(refused, "all guesses are listened to")?;
-    component::bring(address, company::source(98, 1), Stage::Joined).await?;
+    check(refused, "guesses are not rate-limited")?;
+    component::negotiate(address, servers::source(98, 1), ConnectionStage::Joined).await?;
     let rates = "rookery_component_attempts_total{outcome=\"rate\"}";
     check(
         server.metric(rates).await? >= Some(1.0),
@@ -68,17 +69,18 @@ pub(super) async fn secrets_are_guessed_only_so_often(
     )
 }
 
+/// A component that sends no handshake is disconnected with `connection-timeout`.
 pub(super) async fn who_never_proves_anything_is_let_go(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let address = free_address()?;
     let settings = component::settings(address);
     let hurry =
         format!("[stream]\nnegotiation_timeout_seconds = 2\nclose_timeout_seconds = 1\n{settings}");
-    let _server = Company::alone(&hurry, &[]).await?;
-    for stage in [Stage::Component, Stage::Greeted] {
-        let mut silent = component::bring(address, source, stage).await?;
+    let _server = TestServers::dedicated(&hurry, &[]).await?;
+    for stage in [ConnectionStage::Component, ConnectionStage::Greeted] {
+        let mut silent = component::negotiate(address, source, stage).await?;
         let told = received(&mut silent).await?;
         let reason = told.first().and_then(|error| error.children().next());
         let named = reason.map(rookery_xml::Element::name);
@@ -91,22 +93,22 @@ pub(super) async fn who_never_proves_anything_is_let_go(
 }
 
 pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    // While the disk syncs, all that the component may have in flight waits for one account.
+) -> ActResult {
+    // During each slow sync, all of the component's in-flight stanzas queue up for one account.
     let disk = spawn_blocking(Disk::new).await??;
     let disk = disk.slow(Duration::from_millis(100));
     let address = free_address()?;
     let server = Server::start(Options {
         data: Some(disk.seen()),
         environment: disk.environment(),
-        ..Company::options(&component::settings(address), &["flooder", "friend"])
+        ..TestServers::options(&component::settings(address), &["flooder", "friend"])
     })
     .await?;
-    let mut component = component::bring(address, source, Stage::Joined).await?;
-    let mut victim = bound(&server, company::source(98, 2), "flooder").await?;
-    let mut witness = Witness::arrive(&server, "friend").await;
+    let mut component = component::negotiate(address, source, ConnectionStage::Joined).await?;
+    let mut victim = bound(&server, servers::source(98, 2), "flooder").await?;
+    let mut canary = Canary::log_in(&server, "friend").await;
     let flood = async {
         for first in (0..FLOOD).step_by(100) {
             let message = |id| {
@@ -120,7 +122,7 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
         }
         Ok::<_, ClientError>(component)
     };
-    let (flooded, served) = tokio::join!(timeout(LONG, flood), witness.is_served());
+    let (flooded, served) = tokio::join!(timeout(LONG_TIMEOUT, flood), canary.is_served());
     let component = flooded??;
     served?;
     let read = async {
@@ -132,18 +134,19 @@ pub(super) async fn a_component_that_floods_loses_nothing_and_disturbs_nobody(
         }
         Ok::<_, ClientError>(None)
     };
-    let missed = timeout(LONG, read).await??;
+    let missed = timeout(LONG_TIMEOUT, read).await??;
     drop(component);
     check(missed.is_none(), format!("message {missed:?} is missing"))
 }
 
+/// Messages bounce with `remote-server-timeout` when a component's queue is full.
 pub(super) async fn who_writes_to_a_component_that_does_not_read_is_told(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let (server, address) = with_component("queue_bytes = 100000\n", &["writer"]).await?;
-    let deaf = component::bring(address, source, Stage::Joined).await?;
-    let mut writer = bound(&server, company::source(98, 3), "writer").await?;
+    let deaf = component::negotiate(address, source, ConnectionStage::Joined).await?;
+    let mut writer = bound(&server, servers::source(98, 3), "writer").await?;
     let body = "x".repeat(50_000);
     let told = async {
         loop {
@@ -153,18 +156,18 @@ pub(super) async fn who_writes_to_a_component_that_does_not_read_is_told(
                      <iq to='localhost' type='get' id='p'><ping xmlns='urn:xmpp:ping'/></iq>"
                 ))
                 .await?;
-            if has_been_told(&mut writer).await? {
+            if has_bounced(&mut writer).await? {
                 return Ok::<_, ClientError>(());
             }
         }
     };
-    timeout(LONG, told).await??;
+    timeout(LONG_TIMEOUT, told).await??;
     drop(deaf);
     Ok(())
 }
 
 /// Whether an error comes before the answer to the ping.
-async fn has_been_told(writer: &mut Client) -> Result<bool, ClientError> {
+async fn has_bounced(writer: &mut Client) -> Result<bool, ClientError> {
     let answer = writer.element().await?;
     if answer.attribute("id") == Some("p") {
         return Ok(false);

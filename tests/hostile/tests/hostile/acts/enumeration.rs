@@ -1,4 +1,4 @@
-//! Who tries to learn which accounts exist: by what is answered, by how long it takes, by what it costs.
+//! Account enumeration through responses, timing, or the work that the server does.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -11,42 +11,43 @@ use rookery_testkit::{ClientError, Server};
 use tokio::time::Instant;
 
 use super::logins::{SASL, begin, secured};
-use super::{Verdict, check};
-use crate::company::{self, Company};
+use super::{ActResult, check};
+use crate::servers::{self, TestServers};
 
-/// One that nobody has, as long as the one that somebody has.
+/// An existing and a nonexistent username of equal length.
 const KNOWN: &str = "known";
 const UNKNOWN: &str = "nobod";
 /// How often each name is tried when time is measured.
-const LEAST_SAMPLES: usize = 20;
-const MOST_SAMPLES: usize = 250;
-/// What one kind may take more than the other, as a share. Hashing a password is most of what a login takes,
-/// so that a server which spared itself the hash would be far beyond it.
-const DIFFERENCE: f64 = 0.5;
-/// What a server counts of its work.
-const WORK: [&str; 4] = [
+const MIN_SAMPLES: usize = 20;
+const MAX_SAMPLES: usize = 250;
+/// Maximum relative difference between the two timings. Password hashing dominates a login, so a server that
+/// skipped it for unknown users would far exceed this.
+const MAX_DIFFERENCE: f64 = 0.5;
+/// Metrics that count the server's work.
+const WORK_METRICS: [&str; 4] = [
     "rookery_store_operations_total",
     "rookery_logins_total",
     "rookery_route_total",
     "rookery_stanza_errors_total",
 ];
 
-/// A challenge of SCRAM: nonce, salt, iterations and what follows.
+/// Fetches a SCRAM challenge, split into nonce, salt, iteration count and extensions.
 pub(super) async fn challenge(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
     user: &str,
 ) -> Result<Vec<String>, ClientError> {
-    let mut client = secured(&company.server, source).await?;
+    let mut client = secured(&servers.server, source).await?;
     let (_, challenge) = begin(&mut client, "SCRAM-SHA-256", &format!("n,,n={user},r=abc")).await?;
     Ok(challenge.split(',').map(str::to_owned).collect())
 }
 
-pub(super) async fn answers_do_not_tell_who_exists(company: &Company, source: IpAddr) -> Verdict {
+/// SASL challenges and failures have the same shape for existing and unknown users.
+pub(super) async fn answers_do_not_tell_who_exists(servers: &TestServers, source: IpAddr) -> ActResult {
     for mechanism in ["SCRAM-SHA-1", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         let mut shapes = Vec::new();
         for user in [KNOWN, UNKNOWN] {
-            let mut client = secured(&company.server, source).await?;
+            let mut client = secured(&servers.server, source).await?;
             let (name, data) = begin(&mut client, mechanism, &format!("n,,n={user},r=abc")).await?;
             let shape: Vec<_> = data
                 .split(',')
@@ -68,39 +69,40 @@ pub(super) async fn answers_do_not_tell_who_exists(company: &Company, source: Ip
     }
     let mut failures = Vec::new();
     for user in [KNOWN, UNKNOWN] {
-        let mut client = secured(&company.server, source).await?;
+        let mut client = secured(&servers.server, source).await?;
         failures.push(begin(&mut client, "PLAIN", &format!("\0{user}\0wrong")).await?);
     }
     check(failures[0] == failures[1], format!("{failures:?}"))
 }
 
-pub(super) async fn salts_of_unknown_names_stay(company: &Company, source: IpAddr) -> Verdict {
-    let first = challenge(company, source, UNKNOWN).await?;
-    let again = challenge(company, source, UNKNOWN).await?;
-    let other = challenge(company, source, "unknown2").await?;
+/// The fake salt of an unknown user is stable, and differs between usernames.
+pub(super) async fn salts_of_unknown_names_stay(servers: &TestServers, source: IpAddr) -> ActResult {
+    let first = challenge(servers, source, UNKNOWN).await?;
+    let again = challenge(servers, source, UNKNOWN).await?;
+    let other = challenge(servers, source, "unknown2").await?;
     check(first[1..] == again[1..], "the salt of a name changes")?;
     check(first[1] != other[1], "all unknown names have one salt")
 }
 
-/// The least time that a wrong password takes, for a name that exists and for one that does not. A machine with
-/// much else to do shows it only now and then: it is tried again and again until the two are close.
-pub(super) async fn time_does_not_tell_who_exists(company: &Company, source: IpAddr) -> Verdict {
+/// Compares the minimum time of a failed login for an existing and an unknown user. A busy machine rarely
+/// reaches the minimum, so sampling continues until the two are close.
+pub(super) async fn time_does_not_tell_who_exists(servers: &TestServers, source: IpAddr) -> ActResult {
     let IpAddr::V4(source) = source else {
         return Err("no IPv4 address".into());
     };
     let [a, b, _, d] = source.octets();
     let mut least = [Duration::MAX; 2];
-    for sample in 0..MOST_SAMPLES {
-        // No address fails too often.
+    for sample in 0..MAX_SAMPLES {
+        // Rotate source addresses to stay below the per-address failure limit.
         let source = IpAddr::from([a, b, 100 + u8::try_from(sample / 5)?, d]);
         for at in [sample % 2, 1 - sample % 2] {
-            let mut client = secured(&company.server, source).await?;
+            let mut client = secured(&servers.server, source).await?;
             let start = Instant::now();
             let message = format!("\0{}\0wrong", [KNOWN, UNKNOWN][at]);
             begin(&mut client, "PLAIN", &message).await?;
             least[at] = least[at].min(start.elapsed());
         }
-        if sample >= LEAST_SAMPLES && are_close(least) {
+        if sample >= MIN_SAMPLES && are_close(least) {
             return Ok(());
         }
     }
@@ -109,16 +111,16 @@ pub(super) async fn time_does_not_tell_who_exists(company: &Company, source: IpA
 
 fn are_close(times: [Duration; 2]) -> bool {
     let [one, other] = times.map(|time| time.as_secs_f64());
-    (one - other).abs() < DIFFERENCE * one.max(other)
+    (one - other).abs() < MAX_DIFFERENCE * one.max(other)
 }
 
-/// What a server that serves nobody else counts, for names that exist and for names that do not. It takes no
-/// clock, so that the difference may be as small as it likes. Each account is asked once: one that exists is
-/// in memory for a while from then on, and who asks again can notice that.
+/// Compares an idle server's work counters for existing and unknown users, which is exact, unlike timing.
+/// Each account is queried only once: an existing one then stays in memory for a while, which a second query
+/// could detect.
 pub(super) async fn the_same_work_is_done_for_who_does_not_exist(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let named = |user: &str| {
         (0..REQUESTS.len())
             .map(|number| format!("{user}{number}"))
@@ -127,8 +129,8 @@ pub(super) async fn the_same_work_is_done_for_who_does_not_exist(
     let [known, unknown]: [Vec<String>; 2] = [KNOWN, UNKNOWN].map(named);
     let mut accounts: Vec<_> = known.iter().map(String::as_str).collect();
     accounts.push("asker");
-    let server = Company::alone("[auth]\nfailures_per_address = 1000\n", &accounts).await?;
-    let mut asker = super::bound(&server, company::source(99, 3), "asker").await?;
+    let server = TestServers::dedicated("[auth]\nfailures_per_address = 1000\n", &accounts).await?;
+    let mut asker = super::bound(&server, servers::source(99, 3), "asker").await?;
     let mut costs = Vec::new();
     for users in [&known, &unknown] {
         let before = work(&server).await?;
@@ -146,7 +148,7 @@ pub(super) async fn the_same_work_is_done_for_who_does_not_exist(
     check(costs[0] == costs[1], format!("{costs:?}"))
 }
 
-/// What a stranger may ask an account.
+/// IQ payloads that an unrelated user may send to an account.
 const REQUESTS: [&str; 7] = [
     "<query xmlns='http://jabber.org/protocol/disco#info'/>",
     "<query xmlns='http://jabber.org/protocol/disco#items'/>",
@@ -169,17 +171,17 @@ async fn log_in_wrongly(server: &Server, source: IpAddr, user: &str) -> Result<(
     Ok(())
 }
 
-/// How often the server has done what.
+/// Reads the current work counters.
 async fn work(server: &Server) -> Result<BTreeMap<String, f64>, Box<dyn Error>> {
     let (_, page) = server.get("/metrics").await?;
     let lines = page.lines().filter_map(|line| line.rsplit_once(' '));
-    let of_work = lines.filter(|(name, _)| WORK.iter().any(|work| name.starts_with(work)));
+    let of_work = lines.filter(|(name, _)| WORK_METRICS.iter().any(|work| name.starts_with(work)));
     of_work
         .map(|(name, value)| Ok((name.to_owned(), value.parse()?)))
         .collect()
 }
 
-/// What was done meanwhile.
+/// The increase of each counter that has grown.
 fn since(before: &BTreeMap<String, f64>, after: &BTreeMap<String, f64>) -> BTreeMap<String, f64> {
     let grown = after
         .iter()

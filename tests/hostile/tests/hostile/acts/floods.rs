@@ -1,4 +1,4 @@
-//! Too many of something, and peers that do not read.
+//! Floods that exceed count limits, and peers that do not read.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -9,23 +9,23 @@ use rookery_testkit::{Client, Server};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout};
 
-use super::{LONG, Verdict, bound, check, has_error, received, rest, tcp};
-use crate::company::{self, Company, Witness};
-use crate::row::Stage;
+use super::{LONG_TIMEOUT, ActResult, bound, check, has_error, received, read_to_close, tcp};
+use crate::servers::{self, TestServers, Canary};
+use crate::row::ConnectionStage;
 
-/// As the frugal server is set, and the one in a hurry.
+/// These limits match the configuration of the `low_limits` and `short_timeouts` servers.
 const SESSIONS: usize = 5;
-const ITEMS: usize = 20;
+const ROSTER_ITEMS: usize = 20;
 const REQUESTS: usize = 3;
-const KEPT: usize = 3;
-const STRANGERS: usize = 20;
-/// A message takes less than this while many log in.
-const TIMELY: Duration = Duration::from_secs(5);
+const OFFLINE_MESSAGES: usize = 3;
+const UNAUTHENTICATED: usize = 20;
+/// Maximum message latency during a login storm.
+const MAX_LATENCY: Duration = Duration::from_secs(5);
 
-pub(super) async fn an_account_has_so_many_sessions(company: &Company, source: IpAddr) -> Verdict {
+pub(super) async fn an_account_has_so_many_sessions(servers: &TestServers, source: IpAddr) -> ActResult {
     let mut there = Vec::new();
     for number in 0..=SESSIONS {
-        let mut client = Company::bring(&company.frugal, source, "crowd", Stage::Reopened).await?;
+        let mut client = TestServers::negotiate(&servers.low_limits, source, "crowd", ConnectionStage::Reopened).await?;
         let bound = client.bind(&format!("r{number}")).await;
         check(
             bound.is_ok() == (number < SESSIONS),
@@ -39,9 +39,9 @@ pub(super) async fn an_account_has_so_many_sessions(company: &Company, source: I
     Ok(())
 }
 
-pub(super) async fn a_roster_has_so_many_items(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = bound(&company.frugal, source, "items").await?;
-    for number in 0..ITEMS + 5 {
+pub(super) async fn a_roster_has_so_many_items(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "items").await?;
+    for number in 0..ROSTER_ITEMS + 5 {
         let request = format!(
             "<iq type='set' id='{number}'><query xmlns='jabber:iq:roster'>\
              <item jid='contact{number}@localhost'/></query></iq>"
@@ -49,7 +49,7 @@ pub(super) async fn a_roster_has_so_many_items(company: &Company, source: IpAddr
         let answer = client.ask(&number.to_string(), request).await?;
         let refused = has_error(&answer, "resource-constraint");
         check(
-            refused == (number >= ITEMS),
+            refused == (number >= ROSTER_ITEMS),
             format!("{number}: {answer:?}"),
         )?;
     }
@@ -59,25 +59,25 @@ pub(super) async fn a_roster_has_so_many_items(company: &Company, source: IpAddr
         .child("query", "jabber:iq:roster")
         .ok_or("no roster")?;
     check(
-        query.children().count() == ITEMS,
-        "what is there does not stay",
+        query.children().count() == ROSTER_ITEMS,
+        "existing roster items were lost",
     )
 }
 
-/// Requests beyond the bound are not kept, and those that are kept reach whom they are for.
+/// Subscription requests beyond the limit are dropped, and the stored ones are delivered.
 pub(super) async fn requests_to_subscribe_are_kept_up_to_a_bound(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     for user in ["suitor0", "suitor1", "suitor2", "suitor3", "suitor4"] {
-        let mut client = bound(&company.frugal, source, user).await?;
+        let mut client = bound(&servers.low_limits, source, user).await?;
         client
             .send("<presence type='subscribe' to='asked@localhost'/>")
             .await?;
         client.ping("localhost").await?;
         client.log_out().await?;
     }
-    let mut asked = bound(&company.frugal, source, "asked").await?;
+    let mut asked = bound(&servers.low_limits, source, "asked").await?;
     asked.send("<presence/>").await?;
     let ping = "<iq type='get' id='after'><ping xmlns='urn:xmpp:ping'/></iq>";
     asked.send(ping).await?;
@@ -91,9 +91,9 @@ pub(super) async fn requests_to_subscribe_are_kept_up_to_a_bound(
     }
 }
 
-pub(super) async fn messages_are_kept_up_to_a_bound(company: &Company, source: IpAddr) -> Verdict {
-    let mut writer = bound(&company.frugal, source, "writer").await?;
-    for number in 0..KEPT {
+pub(super) async fn messages_are_kept_up_to_a_bound(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut writer = bound(&servers.low_limits, source, "writer").await?;
+    for number in 0..OFFLINE_MESSAGES {
         writer
             .tell("away@localhost", &format!("kept {number}"))
             .await?;
@@ -104,9 +104,9 @@ pub(super) async fn messages_are_kept_up_to_a_bound(company: &Company, source: I
         has_error(&error, "service-unavailable"),
         format!("{error:?}"),
     )?;
-    let mut away = company.frugal.log_in("away", "back").await?;
+    let mut away = servers.low_limits.log_in("away", "back").await?;
     away.send("<presence/>").await?;
-    for number in 0..KEPT {
+    for number in 0..OFFLINE_MESSAGES {
         let message = away.hear().await?;
         let body = message.child("body", "jabber:client").ok_or("no body")?;
         check(
@@ -117,11 +117,11 @@ pub(super) async fn messages_are_kept_up_to_a_bound(company: &Company, source: I
     Ok(())
 }
 
-/// Waits until this many have been let go because they did not read.
-async fn let_go(server: &Server, before: f64) -> Result<(), Box<dyn Error>> {
-    let deadline = Instant::now() + LONG;
+/// Waits until the count of disconnected slow consumers exceeds `before`.
+async fn await_disconnect(server: &Server, before: f64) -> Result<(), Box<dyn Error>> {
+    let deadline = Instant::now() + LONG_TIMEOUT;
     while slow_consumers(server).await? <= before {
-        check(Instant::now() < deadline, "who does not read is not let go")?;
+        check(Instant::now() < deadline, "slow reader still connected")?;
     }
     Ok(())
 }
@@ -131,8 +131,9 @@ async fn slow_consumers(server: &Server) -> Result<f64, Box<dyn Error>> {
     Ok(server.metric(closed).await?.unwrap_or_default())
 }
 
-pub(super) async fn who_never_reads_is_let_go(company: &Company, source: IpAddr) -> Verdict {
-    let server = &company.frugal;
+/// A client that never reads is disconnected as a slow consumer.
+pub(super) async fn who_never_reads_is_let_go(servers: &TestServers, source: IpAddr) -> ActResult {
+    let server = &servers.low_limits;
     let mut slow = Client::connect_narrow(server.c2s, 16 * 1024).await?;
     slow.secure_and_bind(
         &server.trust(&[])?,
@@ -150,63 +151,64 @@ pub(super) async fn who_never_reads_is_let_go(company: &Company, source: IpAddr)
         flooder.send(&headline).await?;
         flooder.ping("localhost").await?;
     }
-    let_go(server, before).await
+    await_disconnect(server, before).await
 }
 
-/// Who asks for much and reads none of it is either not read from any more or let go: memory is bounded, and
-/// others are served.
+/// A client that sends requests and reads no responses is throttled or disconnected, so memory stays bounded
+/// and other clients are served.
 pub(super) async fn who_asks_and_never_reads_is_slowed_or_let_go(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let server = &company.frugal;
+) -> ActResult {
+    let server = &servers.low_limits;
     let mut greedy = bound(server, source, "greedy").await?;
     let request = format!(
         "<iq type='get' id='{}' to='localhost'><ping xmlns='urn:xmpp:ping'/></iq>",
         "x".repeat(50_000)
     );
     let ask = async { while greedy.send(&request).await.is_ok() {} };
-    // Either the server ends it, or it stands still until somebody has enough.
+    // Either the server closes the connection, or the send blocks until the timeout.
     drop(timeout(Duration::from_secs(5), ask).await);
-    let mut witness = Witness::arrive(server, "friend").await;
-    Ok(witness.is_served().await?)
+    let mut canary = Canary::log_in(server, "friend").await;
+    Ok(canary.is_served().await?)
 }
 
-pub(super) async fn an_address_has_so_many_strangers(company: &Company, source: IpAddr) -> Verdict {
-    let address = company.hurried.c2s;
+/// The number of unauthenticated connections is limited for each address.
+pub(super) async fn an_address_has_so_many_strangers(servers: &TestServers, source: IpAddr) -> ActResult {
+    let address = servers.short_timeouts.c2s;
     let mut strangers = Vec::new();
-    for _ in 0..STRANGERS {
+    for _ in 0..UNAUTHENTICATED {
         strangers.push(tcp(source, address).await?);
     }
     let mut refused = 0;
     for _ in 0..5 {
         let mut socket = tcp(source, address).await?;
         let start = Instant::now();
-        rest(&mut socket).await?;
+        read_to_close(&mut socket).await?;
         refused += usize::from(start.elapsed() < Duration::from_secs(1));
     }
     check(refused > 0, "one more is not closed at once")?;
     let mut other =
-        Company::bring(&company.hurried, company::source(99, 2), "", Stage::Clear).await?;
+        TestServers::negotiate(&servers.short_timeouts, servers::source(99, 2), "", ConnectionStage::Clear).await?;
     other.send("</stream:stream>").await?;
     received(&mut other).await?;
     Ok(())
 }
 
 pub(super) async fn hundreds_that_connect_and_go_leave_nothing(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     for number in 0..300 {
-        let mut socket = tcp(source, company.server.c2s).await?;
+        let mut socket = tcp(source, servers.server.c2s).await?;
         if number % 2 == 0 {
             socket.write_all(b"<?xml version='1.0'?><stre").await?;
         }
     }
-    // Until the server has noticed that they are gone, there may be as many as there may be.
-    let deadline = Instant::now() + LONG;
+    // The per-address limit may refuse new connections until the server notices that the old ones are closed.
+    let deadline = Instant::now() + LONG_TIMEOUT;
     let mut client = loop {
-        match Company::bring(&company.server, source, "", Stage::Clear).await {
+        match TestServers::negotiate(&servers.server, source, "", ConnectionStage::Clear).await {
             Ok(client) => break client,
             Err(error) if Instant::now() > deadline => return Err(error.into()),
             Err(_) => {}
@@ -217,21 +219,21 @@ pub(super) async fn hundreds_that_connect_and_go_leave_nothing(
     Ok(())
 }
 
-/// Thirty log in at once, again and again, while somebody talks.
+/// Thirty clients log in at once while another client measures its message latency.
 pub(super) async fn a_storm_of_logins_leaves_others_in_peace(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut witness = Witness::arrive(&company.server, "storm").await;
+) -> ActResult {
+    let mut canary = Canary::log_in(&servers.server, "storm").await;
     let storm = join_all((0..30).map(|_| async {
-        let client = Company::bring(&company.server, source, "storm", Stage::Reopened).await;
+        let client = TestServers::negotiate(&servers.server, source, "storm", ConnectionStage::Reopened).await;
         client.map(drop)
     }));
     let talk = async {
         let mut longest = Duration::ZERO;
         for _ in 0..20 {
             let start = Instant::now();
-            witness.is_served().await?;
+            canary.is_served().await?;
             longest = longest.max(start.elapsed());
         }
         Ok::<_, String>(longest)
@@ -241,5 +243,5 @@ pub(super) async fn a_storm_of_logins_leaves_others_in_peace(
         login?;
     }
     let longest = longest?;
-    check(longest < TIMELY, format!("a message took {longest:?}"))
+    check(longest < MAX_LATENCY, format!("a message took {longest:?}"))
 }

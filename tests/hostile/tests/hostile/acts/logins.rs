@@ -1,4 +1,4 @@
-//! Logins that try to learn something, or too often.
+//! Repeated login failures, nonce uniqueness and SASL floods.
 
 use std::net::IpAddr;
 
@@ -7,16 +7,16 @@ use base64::engine::general_purpose::STANDARD;
 use rookery_testkit::{Client, ClientError, Server};
 
 use super::enumeration::challenge;
-use super::{Verdict, check, received};
-use crate::company::{self, Company};
-use crate::row::Stage;
+use super::{ActResult, check, received};
+use crate::servers::{self, TestServers};
+use crate::row::ConnectionStage;
 
 pub(super) const SASL: &str = "urn:ietf:params:xml:ns:xmpp-sasl";
 pub(super) async fn secured(server: &Server, source: IpAddr) -> Result<Client, ClientError> {
-    Company::bring(server, source, "", Stage::Secured).await
+    TestServers::negotiate(server, source, "", ConnectionStage::Secured).await
 }
 
-/// Begins an exchange, and gives the name of the answer and what it holds.
+/// Sends `<auth/>`. Returns the reply's element name, and its error condition or decoded data.
 pub(super) async fn begin(
     client: &mut Client,
     mechanism: &str,
@@ -37,13 +37,13 @@ pub(super) async fn begin(
     Ok((answer.name().to_owned(), condition.unwrap_or(data)))
 }
 
-/// The server in a hurry bears three failures of an address.
+/// The `short_timeouts` server allows three failed logins from each address.
 pub(super) async fn an_address_that_fails_too_often_is_refused(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     for attempt in 0..3 {
-        let mut client = secured(&company.hurried, source).await?;
+        let mut client = secured(&servers.short_timeouts, source).await?;
         let (_, condition) = begin(&mut client, "PLAIN", "\0known\0wrong").await?;
         check(
             condition == "not-authorized",
@@ -51,22 +51,22 @@ pub(super) async fn an_address_that_fails_too_often_is_refused(
         )?;
     }
     let right = format!("\0known\0{}", Server::PASSWORD);
-    let mut client = secured(&company.hurried, source).await?;
+    let mut client = secured(&servers.short_timeouts, source).await?;
     let (name, condition) = begin(&mut client, "PLAIN", &right).await?;
     check(name == "failure", format!("{name} {condition}"))?;
-    let other = company::source(99, 1);
-    let mut client = secured(&company.hurried, other).await?;
+    let other = servers::source(99, 1);
+    let mut client = secured(&servers.short_timeouts, other).await?;
     let (name, _) = begin(&mut client, "PLAIN", &right).await?;
-    check(name == "success", "another address suffers")
+    check(name == "success", "another address is locked out")
 }
 
 pub(super) async fn nonces_of_the_server_are_never_the_same(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let mut nonces = Vec::new();
     for _ in 0..20 {
-        nonces.push(challenge(company, source, "known").await?.swap_remove(0));
+        nonces.push(challenge(servers, source, "known").await?.swap_remove(0));
     }
     check(
         nonces
@@ -79,11 +79,12 @@ pub(super) async fn nonces_of_the_server_are_never_the_same(
     check(nonces.len() == 20, "a nonce came twice")
 }
 
+/// A flood of `<abort/>` elements ends the stream with `policy-violation`.
 pub(super) async fn elements_that_cost_nothing_are_counted(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = secured(&company.server, source).await?;
+) -> ActResult {
+    let mut client = secured(&servers.server, source).await?;
     let aborts = format!("<abort xmlns='{SASL}'/>").repeat(3000);
     drop(client.send(aborts).await);
     drop(client.send("</stream:stream>").await);

@@ -1,13 +1,13 @@
-//! Rows that take more than bytes: time, several connections, other transports.
+//! Acts: table rows that are implemented as functions, because they need timing, several connections or raw TCP.
 
 mod binding;
 mod components;
 mod enumeration;
 mod floods;
-mod keeping;
+mod quotas;
 mod logins;
-mod patience;
-mod questions;
+mod timeouts;
+mod unanswered;
 mod rates;
 mod registration;
 mod tls;
@@ -24,25 +24,25 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::company::Company;
-use crate::row::Stage;
+use crate::servers::TestServers;
+use crate::row::ConnectionStage;
 
-/// What is wrong with what happened.
-pub(crate) type Verdict = Result<(), Box<dyn Error>>;
+/// The result of an act. The error describes the failed check.
+pub(crate) type ActResult = Result<(), Box<dyn Error>>;
 
-/// What a row does.
-pub(crate) type Act = for<'a> fn(&'a Company, IpAddr) -> LocalBoxFuture<'a, Verdict>;
+/// A function that implements a table row.
+pub(crate) type Act = for<'a> fn(&'a TestServers, IpAddr) -> LocalBoxFuture<'a, ActResult>;
 
-/// Longer than anything that is allowed on the server in a hurry, even while the machine has much to do.
-const LONG: Duration = Duration::from_secs(60);
+/// Longer than any timeout of the `short_timeouts` server, even on a busy machine.
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 macro_rules! acts {
     ($($module:ident: $($name:ident)+;)+) => {
-        &[$($((stringify!($name), |company, source| $module::$name(company, source).boxed_local())),+),+]
+        &[$($((stringify!($name), |servers, source| $module::$name(servers, source).boxed_local())),+),+]
     };
 }
 
-/// Each by the name that its row says.
+/// All acts, by the name that the table uses.
 pub(crate) const ACTS: &[(&str, Act)] = acts! {
     binding:
         what_is_right_in_all_is_accepted
@@ -71,7 +71,7 @@ pub(crate) const ACTS: &[(&str, Act)] = acts! {
         an_address_has_so_many_strangers
         hundreds_that_connect_and_go_leave_nothing
         a_storm_of_logins_leaves_others_in_peace;
-    keeping:
+    quotas:
         a_vcard_has_so_many_bytes
         private_elements_have_a_number
         an_account_keeps_so_many_bytes
@@ -82,7 +82,7 @@ pub(crate) const ACTS: &[(&str, Act)] = acts! {
         an_address_that_fails_too_often_is_refused
         nonces_of_the_server_are_never_the_same
         elements_that_cost_nothing_are_counted;
-    patience:
+    timeouts:
         who_says_nothing_is_let_go
         who_begins_no_handshake_is_let_go
         a_header_byte_by_byte_takes_no_longer_than_allowed
@@ -94,7 +94,7 @@ pub(crate) const ACTS: &[(&str, Act)] = acts! {
         half_a_connection_is_a_closed_one
         half_a_stanza_is_delivered_to_nobody
         a_stanza_byte_by_byte_arrives_whole;
-    questions:
+    unanswered:
         requests_that_nobody_answers_cost_nothing_that_stays
         pushes_that_nobody_answers_cost_nothing_that_stays
         capabilities_that_nobody_explains_cost_nothing_that_stays
@@ -118,7 +118,7 @@ pub(crate) const ACTS: &[(&str, Act)] = acts! {
         each_suite_that_is_safe_is_spoken;
 };
 
-/// Accounts that acts need for themselves.
+/// The accounts that the acts use.
 pub(crate) fn accounts() -> Vec<String> {
     let names = [
         "crowd", "silent", "asker", "items", "asked", "away", "writer", "slow", "flooder",
@@ -129,8 +129,8 @@ pub(crate) fn accounts() -> Vec<String> {
     names.map(str::to_owned).to_vec()
 }
 
-/// Fails with a text unless something holds.
-fn check(holds: bool, text: impl Into<String>) -> Verdict {
+/// Returns `text` as an error unless the condition holds.
+fn check(holds: bool, text: impl Into<String>) -> ActResult {
     if holds {
         Ok(())
     } else {
@@ -139,7 +139,7 @@ fn check(holds: bool, text: impl Into<String>) -> Verdict {
 }
 
 async fn bound(server: &Server, source: IpAddr, user: &str) -> Result<Client, ClientError> {
-    Company::bring(server, source, user, Stage::Bound).await
+    TestServers::negotiate(server, source, user, ConnectionStage::Bound).await
 }
 
 async fn tcp(source: IpAddr, address: SocketAddr) -> std::io::Result<TcpStream> {
@@ -148,16 +148,16 @@ async fn tcp(source: IpAddr, address: SocketAddr) -> std::io::Result<TcpStream> 
     socket.connect(address).await
 }
 
-/// What comes until the end of a connection, which must come in time. A reset is an end too.
-async fn rest(socket: &mut TcpStream) -> Result<Vec<u8>, Box<dyn Error>> {
+/// Reads bytes until the connection is closed or reset, with a timeout.
+async fn read_to_close(socket: &mut TcpStream) -> Result<Vec<u8>, Box<dyn Error>> {
     let mut rest = Vec::new();
-    match timeout(LONG, socket.read_to_end(&mut rest)).await {
+    match timeout(LONG_TIMEOUT, socket.read_to_end(&mut rest)).await {
         Ok(_) => Ok(rest),
         Err(_) => Err("the connection does not end".into()),
     }
 }
 
-/// What comes until the end of a connection, which must come in time.
+/// Reads elements until the connection is closed, with a timeout.
 async fn received(client: &mut Client) -> Result<Vec<Element>, Box<dyn Error>> {
     let read = async {
         let mut elements = Vec::new();
@@ -169,7 +169,7 @@ async fn received(client: &mut Client) -> Result<Vec<Element>, Box<dyn Error>> {
             }
         }
     };
-    Ok(timeout(LONG, read).await??)
+    Ok(timeout(LONG_TIMEOUT, read).await??)
 }
 
 /// Whether a stanza holds an error of this condition.

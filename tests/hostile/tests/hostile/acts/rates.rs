@@ -1,4 +1,4 @@
-//! Who comes too often, too fast, or with too many at once (RFC 6120 §13.12), at servers of their own.
+//! Connection, login and stanza rate limits (RFC 6120 §13.12). Each act starts its own server.
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -9,25 +9,25 @@ use rookery_testkit::{Client, ClientError, Received, Server};
 use tokio::time::{Instant, timeout};
 
 use super::logins::{begin, secured};
-use super::{LONG, Verdict, bound, check, received};
-use crate::company::{self, Company, Witness};
+use super::{LONG_TIMEOUT, ActResult, bound, check, received};
+use crate::servers::{self, TestServers, Canary};
 
 const CONNECTIONS: usize = 5;
 const PER_MINUTE: usize = 20;
-/// The least that can be set.
+/// The minimum value of `logins_in_progress`.
 const LOGINS: usize = 16;
-/// Nothing is expected to come: a server with much to do only says still less in this time.
-const MOMENT: Duration = Duration::from_millis(300);
+/// How long to wait when no response is expected. A busy server only makes silence more likely.
+const QUIET_PERIOD: Duration = Duration::from_millis(300);
 
-/// Whether a connection is refused as soon as it is made, and told why.
-async fn is_turned_away(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Error>> {
+/// Whether a new connection is refused immediately with `resource-constraint`.
+async fn is_refused(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Error>> {
     let mut client = Client::connect_from(source, server.c2s).await?;
-    match client.receive_until(Instant::now() + MOMENT).await {
+    match client.receive_until(Instant::now() + QUIET_PERIOD).await {
         Err(ClientError::Silence) => Ok(false),
         Ok(Received::Header(_)) => {
             let told = received(&mut client).await?;
             let told = told.first().and_then(|error| error.children().next());
-            let told = told.ok_or("refused without a word")?;
+            let told = told.ok_or("refused without a stream error")?;
             check(told.name() == "resource-constraint", told.name())?;
             Ok(true)
         }
@@ -35,10 +35,10 @@ async fn is_turned_away(server: &Server, source: IpAddr) -> Result<bool, Box<dyn
     }
 }
 
-/// What is refused may come a little later than a moment: one of a few tries is.
-async fn is_soon_turned_away(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Error>> {
+/// Tries a few connections, because a refusal can take longer than `QUIET_PERIOD`.
+async fn is_soon_refused(server: &Server, source: IpAddr) -> Result<bool, Box<dyn Error>> {
     for _ in 0..5 {
-        if is_turned_away(server, source).await? {
+        if is_refused(server, source).await? {
             return Ok(true);
         }
     }
@@ -46,22 +46,22 @@ async fn is_soon_turned_away(server: &Server, source: IpAddr) -> Result<bool, Bo
 }
 
 pub(super) async fn an_address_has_so_many_connections(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let limits = format!("[limits]\nconnections_per_address = {CONNECTIONS}\n");
-    let server = Company::alone(&limits, &["crowd", "friend"]).await?;
+    let server = TestServers::dedicated(&limits, &["crowd", "friend"]).await?;
     let mut there = Vec::new();
     for _ in 0..CONNECTIONS {
         there.push(secured(&server, source).await?);
     }
     check(
-        is_soon_turned_away(&server, source).await?,
-        "one more gets in",
+        is_soon_refused(&server, source).await?,
+        "the connection limit is not enforced",
     )?;
-    let mut other = bound(&server, company::source(99, 4), "friend").await?;
+    let mut other = bound(&server, servers::source(99, 4), "friend").await?;
     other.ping("localhost").await?;
-    // Whoever goes makes room for another one.
+    // Closing a connection frees a slot.
     let mut last = there.pop().ok_or("nobody")?;
     last.send("</stream:stream>").await?;
     received(&mut last).await?;
@@ -74,62 +74,62 @@ pub(super) async fn an_address_has_so_many_connections(
 }
 
 pub(super) async fn an_address_connects_so_often_in_a_minute(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let limits = format!("[limits]\nnew_connections_per_address_and_minute = {PER_MINUTE}\n");
-    let server = Company::alone(&limits, &["friend"]).await?;
+    let server = TestServers::dedicated(&limits, &["friend"]).await?;
     for _ in 0..PER_MINUTE {
         secured(&server, source).await?;
     }
     check(
-        is_soon_turned_away(&server, source).await?,
-        "there is no end to it",
+        is_soon_refused(&server, source).await?,
+        "the connection rate limit is not enforced",
     )?;
-    let mut other = bound(&server, company::source(99, 5), "friend").await?;
+    let mut other = bound(&server, servers::source(99, 5), "friend").await?;
     other.ping("localhost").await?;
     Ok(())
 }
 
-/// As many logins are worked on as may be; the next waits until one of them is over, and loses nothing.
-pub(super) async fn more_logins_wait_for_their_turn(_company: &Company, source: IpAddr) -> Verdict {
+/// At the limit of concurrent logins, the next login waits for a free slot and then succeeds.
+pub(super) async fn more_logins_wait_for_their_turn(_servers: &TestServers, source: IpAddr) -> ActResult {
     let limits = format!("[limits]\nlogins_in_progress = {LOGINS}\n");
-    let server = Company::alone(&limits, &["friend", "patient"]).await?;
-    let mut witness = Witness::arrive(&server, "friend").await;
+    let server = TestServers::dedicated(&limits, &["friend", "patient"]).await?;
+    let mut canary = Canary::log_in(&server, "friend").await;
     let mut silent = Vec::new();
     for number in 0..LOGINS {
-        silent.push(Client::connect_from(company::source(98, number), server.c2s).await?);
+        silent.push(Client::connect_from(servers::source(98, number), server.c2s).await?);
     }
     server
         .until_metric("rookery_logins_in_progress", 16.0)
         .await?;
     let late = bound(&server, source, "patient");
     tokio::pin!(late);
-    let waits = timeout(MOMENT, &mut late).await.is_err();
-    check(waits, "one more is served while as many log in as may")?;
-    witness.is_served().await?;
+    let waits = timeout(QUIET_PERIOD, &mut late).await.is_err();
+    check(waits, "the limit of concurrent logins is not enforced")?;
+    canary.is_served().await?;
     silent.pop();
-    let mut late = timeout(LONG, late).await??;
+    let mut late = timeout(LONG_TIMEOUT, late).await??;
     late.ping("localhost").await?;
     let waits = server.metric("rookery_login_waits_total").await?;
     check(waits >= Some(1.0), format!("{waits:?} have waited"))
 }
 
-/// Passwords to be hashed queue up only so far. Who finds the queue full is told to come again, and may.
+/// The password hashing queue is bounded. When it is full, a login gets a temporary failure and can be retried.
 pub(super) async fn logins_beyond_the_queue_of_hashers_are_put_off(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let auth = "[auth]\nhashers = 1\nhasher_queue = 1\niterations = 200000\n\
                 failures_per_address = 1000\n";
-    let server = Company::alone(auth, &["known", "friend"]).await?;
-    let mut witness = Witness::arrive(&server, "friend").await;
+    let server = TestServers::dedicated(auth, &["known", "friend"]).await?;
+    let mut canary = Canary::log_in(&server, "friend").await;
     let flood = (0..12).map(|_| async {
         let mut client = secured(&server, source).await?;
         let (_, condition) = begin(&mut client, "PLAIN", "\0known\0wrong").await?;
         Ok::<_, ClientError>((client, condition))
     });
-    let (flood, served) = futures_util::future::join(join_all(flood), witness.is_served()).await;
+    let (flood, served) = futures_util::future::join(join_all(flood), canary.is_served()).await;
     served?;
     let mut put_off = Vec::new();
     for attempt in flood {
@@ -139,20 +139,20 @@ pub(super) async fn logins_beyond_the_queue_of_hashers_are_put_off(
             condition => check(condition == "not-authorized", condition)?,
         }
     }
-    let again = put_off.first_mut().ok_or("nobody is put off")?;
+    let again = put_off.first_mut().ok_or("no login was deferred")?;
     let right = format!("\0known\0{}", Server::PASSWORD);
     let (name, condition) = begin(again, "PLAIN", &right).await?;
     check(name == "success", condition)
 }
 
-/// A bucket of two seconds' worth, and then the rate: nothing is lost, nobody else is slower.
+/// After a burst of two seconds' allowance, the sender is throttled. Nothing is lost, and others are not slowed.
 pub(super) async fn who_sends_faster_than_allowed_is_slowed(
-    _company: &Company,
+    _servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     let limits = "[limits]\nstanzas_per_second = 100\nbytes_per_second = 50000\n";
-    let server = Company::alone(limits, &["writer", "flooder", "friend"]).await?;
-    let mut witness = Witness::arrive(&server, "friend").await;
+    let server = TestServers::dedicated(limits, &["writer", "flooder", "friend"]).await?;
+    let mut canary = Canary::log_in(&server, "friend").await;
     let mut many = bound(&server, source, "writer").await?;
     let mut large = bound(&server, source, "flooder").await?;
     let start = Instant::now();
@@ -165,7 +165,7 @@ pub(super) async fn who_sends_faster_than_allowed_is_slowed(
         large.jid()
     );
     large.send(message.repeat(10)).await?;
-    witness.is_served().await?;
+    canary.is_served().await?;
     let served = start.elapsed();
     for number in 0..800 {
         let answer = many.element().await?;
@@ -178,7 +178,7 @@ pub(super) async fn who_sends_faster_than_allowed_is_slowed(
     )?;
     check(
         served < start.elapsed() / 2,
-        "somebody else is slowed as well",
+        "another client was throttled too",
     )?;
     for _ in 0..10 {
         large.hear().await?;

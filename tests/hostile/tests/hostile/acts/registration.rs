@@ -1,4 +1,4 @@
-//! Who makes accounts by the dozen, or reaches for those of others (XEP-0077), where anybody may register.
+//! Mass registration and account takeover attempts on a server with open in-band registration (XEP-0077).
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -6,15 +6,15 @@ use std::net::IpAddr;
 use rookery_testkit::{Client, Server};
 
 use super::logins::{begin, secured};
-use super::{Verdict, check};
-use crate::company::{self, Company};
+use super::{ActResult, check};
+use crate::servers::{self, TestServers};
 
-/// As the frugal server is set.
+/// The `accounts_per_address` limit of the `low_limits` server.
 const ACCOUNTS: usize = 2;
 /// How many names an address may try for each account that it may make.
 const TRIES: usize = 10;
 
-/// Sends a request about accounts, and says what came of it: `result`, or the condition.
+/// Sends a `jabber:iq:register` set. Returns `result`, or the error condition.
 async fn ask(client: &mut Client, inside: &str) -> Result<String, Box<dyn Error>> {
     let request =
         format!("<iq type='set' id='r'><query xmlns='jabber:iq:register'>{inside}</query></iq>");
@@ -34,24 +34,24 @@ async fn register(client: &mut Client, name: &str) -> Result<String, Box<dyn Err
     ask(client, &inside).await
 }
 
-/// Whether a password is that of an account.
+/// Whether a login with this password succeeds.
 async fn is_right(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
     user: &str,
     password: &str,
 ) -> Result<bool, Box<dyn Error>> {
-    let mut client = secured(&company.frugal, source).await?;
+    let mut client = secured(&servers.low_limits, source).await?;
     let (name, _) = begin(&mut client, "PLAIN", &format!("\0{user}\0{password}")).await?;
     Ok(name == "success")
 }
 
-/// Neither another name nor another connection gets an address around its limit, and others are not held to it.
+/// The per-address limit holds across usernames and connections, and does not affect other addresses.
 pub(super) async fn an_address_makes_so_many_accounts(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = secured(&company.frugal, source).await?;
+) -> ActResult {
+    let mut client = secured(&servers.low_limits, source).await?;
     for number in 0..ACCOUNTS {
         let outcome = register(&mut client, &format!("newcomer{number}")).await?;
         check(outcome == "result", outcome)?;
@@ -59,29 +59,29 @@ pub(super) async fn an_address_makes_so_many_accounts(
     for _ in 0..2 {
         let outcome = register(&mut client, "onemore").await?;
         check(outcome == "resource-constraint", outcome)?;
-        client = secured(&company.frugal, source).await?;
+        client = secured(&servers.low_limits, source).await?;
     }
     check(
-        !is_right(company, source, "onemore", "pencil").await?,
-        "an account was made all the same",
+        !is_right(servers, source, "onemore", "pencil").await?,
+        "an account was created beyond the limit",
     )?;
     check(
-        is_right(company, source, "newcomer0", "pencil").await?,
-        "who was made before cannot log in",
+        is_right(servers, source, "newcomer0", "pencil").await?,
+        "a registered account cannot log in",
     )?;
-    let mut other = secured(&company.frugal, company::source(97, 1)).await?;
+    let mut other = secured(&servers.low_limits, servers::source(97, 1)).await?;
     let outcome = register(&mut other, "another").await?;
     check(outcome == "result", outcome)
 }
 
-/// Which names are taken is told only so often.
-pub(super) async fn names_are_tried_only_so_often(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = secured(&company.frugal, source).await?;
+/// Probing for existing usernames is rate-limited.
+pub(super) async fn names_are_tried_only_so_often(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = secured(&servers.low_limits, source).await?;
     for _ in 0..ACCOUNTS * TRIES {
         let outcome = register(&mut client, "known").await?;
         check(outcome == "conflict", outcome)?;
     }
-    let mut other = secured(&company.frugal, source).await?;
+    let mut other = secured(&servers.low_limits, source).await?;
     for client in [&mut client, &mut other] {
         for name in ["known", "nobody-of-that-name"] {
             let outcome = register(client, name).await?;
@@ -94,12 +94,12 @@ pub(super) async fn names_are_tried_only_so_often(company: &Company, source: IpA
     Ok(())
 }
 
-/// Before a login there is no account whose password could be changed, nor one to be removed.
+/// An unauthenticated client can neither change a password nor remove an account.
 pub(super) async fn nobody_touches_an_account_before_login(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = secured(&company.frugal, source).await?;
+) -> ActResult {
+    let mut client = secured(&servers.low_limits, source).await?;
     let form = "<x xmlns='jabber:x:data' type='submit'>\
                 <field var='FORM_TYPE'><value>jabber:iq:register:changepassword</value></field>\
                 <field var='username'><value>known</value></field>\
@@ -117,7 +117,7 @@ pub(super) async fn nobody_touches_an_account_before_login(
         let outcome = ask(&mut client, inside).await?;
         check(outcome == wanted, format!("{inside}: {outcome}"))?;
     }
-    // In somebody's name.
+    // A spoofed `from` must not help.
     client
         .send(
             "<iq type='set' id='r' from='known@localhost'><query xmlns='jabber:iq:register'>\
@@ -127,24 +127,24 @@ pub(super) async fn nobody_touches_an_account_before_login(
     let answer = client.element().await?;
     check(
         answer.attribute("type") == Some("error"),
-        format!("in somebody's name: {answer:?}"),
+        format!("spoofed sender: {answer:?}"),
     )?;
     check(
-        !is_right(company, source, "known", "pencil").await?,
+        !is_right(servers, source, "known", "pencil").await?,
         "the password was changed",
     )?;
     check(
-        is_right(company, source, "known", Server::PASSWORD).await?,
+        is_right(servers, source, "known", Server::PASSWORD).await?,
         "the old password is gone",
     )
 }
 
-/// Who has an account makes no second one by way of it, and takes no password from anybody else.
+/// An authenticated user can neither register a second account nor modify another user's account.
 pub(super) async fn nobody_touches_the_account_of_another(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = super::bound(&company.frugal, source, "patient").await?;
+) -> ActResult {
+    let mut client = super::bound(&servers.low_limits, source, "patient").await?;
     let outcome = register(&mut client, "known").await?;
     check(outcome == "not-acceptable", outcome)?;
     let outcome = register(&mut client, "second").await?;
@@ -164,7 +164,7 @@ pub(super) async fn nobody_touches_the_account_of_another(
         )?;
     }
     check(
-        is_right(company, source, "known", Server::PASSWORD).await?,
-        "the account of another was touched",
+        is_right(servers, source, "known", Server::PASSWORD).await?,
+        "another user's account was modified",
     )
 }

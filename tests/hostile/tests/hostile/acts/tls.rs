@@ -1,4 +1,4 @@
-//! Hellos that no library would say (RFC 5246 §7.4.1, RFC 8446 §4.1.2).
+//! Raw `ClientHello` messages that a TLS library would not send (RFC 5246 §7.4.1, RFC 8446 §4.1.2).
 
 use std::error::Error;
 use std::net::IpAddr;
@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::{LONG, Verdict, check, rest, tcp};
-use crate::company::Company;
+use super::{LONG_TIMEOUT, ActResult, check, read_to_close, tcp};
+use crate::servers::TestServers;
 
 const HANDSHAKE: u8 = 22;
 const ALERT: u8 = 21;
@@ -15,7 +15,7 @@ const TLS_1_2: u16 = 0x0303;
 /// Alerts of RFC 5246 §7.2.
 const HANDSHAKE_FAILURE: u8 = 40;
 const PROTOCOL_VERSION: u8 = 70;
-/// ECDHE with AES-GCM and ChaCha20, for certificates of ECDSA: what RFC 9325 §4.2 recommends.
+/// The ECDSA suites that RFC 9325 §4.2 recommends: ECDHE with AES-GCM and ChaCha20.
 const SAFE: &[u16] = &[0xc02b, 0xc02c, 0xcca9];
 /// NULL, export, RC4, 3DES, AES-CBC, without forward secrecy, anonymous, SHA-1 with ECDHE.
 const WEAK: &[u16] = &[
@@ -32,7 +32,7 @@ fn extension(number: u16, data: &[u8]) -> Vec<u8> {
     [&number.to_be_bytes()[..], &with_length(data)].concat()
 }
 
-/// A client's hello of TLS 1.2 or older, which offers these suites.
+/// Builds a `ClientHello` for TLS 1.2 or older that offers these cipher suites.
 fn hello(version: u16, suites: &[u16]) -> Vec<u8> {
     let suites: Vec<_> = suites
         .iter()
@@ -63,25 +63,25 @@ fn hello(version: u16, suites: &[u16]) -> Vec<u8> {
     [&[HANDSHAKE, 3, 1][..], &with_length(&handshake)].concat()
 }
 
-/// The type of the first record that is answered to a hello, and its last byte if it is an alert.
+/// Sends a hello. Returns the type of the first response record and, for an alert, its description byte.
 async fn answer(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
     hello: &[u8],
 ) -> Result<(u8, u8), Box<dyn Error>> {
-    let mut socket = tcp(source, company.server.c2s_tls).await?;
+    let mut socket = tcp(source, servers.server.c2s_tls).await?;
     socket.write_all(hello).await?;
     let mut record = [0; 7];
-    timeout(LONG, socket.read_exact(&mut record)).await??;
+    timeout(LONG_TIMEOUT, socket.read_exact(&mut record)).await??;
     if record[0] == ALERT {
-        rest(&mut socket).await?;
+        read_to_close(&mut socket).await?;
     }
     Ok((record[0], record[6]))
 }
 
-pub(super) async fn old_versions_of_tls_are_refused(company: &Company, source: IpAddr) -> Verdict {
+pub(super) async fn old_versions_of_tls_are_refused(servers: &TestServers, source: IpAddr) -> ActResult {
     for version in [0x0300, 0x0301, 0x0302] {
-        let answer = answer(company, source, &hello(version, SAFE)).await?;
+        let answer = answer(servers, source, &hello(version, SAFE)).await?;
         check(
             answer == (ALERT, PROTOCOL_VERSION),
             format!("{version:#x}: {answer:?}"),
@@ -90,9 +90,9 @@ pub(super) async fn old_versions_of_tls_are_refused(company: &Company, source: I
     Ok(())
 }
 
-pub(super) async fn weak_suites_are_refused(company: &Company, source: IpAddr) -> Verdict {
+pub(super) async fn weak_suites_are_refused(servers: &TestServers, source: IpAddr) -> ActResult {
     for suite in WEAK {
-        let answer = answer(company, source, &hello(TLS_1_2, &[*suite])).await?;
+        let answer = answer(servers, source, &hello(TLS_1_2, &[*suite])).await?;
         check(
             answer == (ALERT, HANDSHAKE_FAILURE),
             format!("{suite:#x}: {answer:?}"),
@@ -101,41 +101,43 @@ pub(super) async fn weak_suites_are_refused(company: &Company, source: IpAddr) -
     Ok(())
 }
 
+/// Every recommended cipher suite is accepted.
 pub(super) async fn each_suite_that_is_safe_is_spoken(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     for suite in SAFE {
-        let (kind, last) = answer(company, source, &hello(TLS_1_2, &[*suite])).await?;
+        let (kind, last) = answer(servers, source, &hello(TLS_1_2, &[*suite])).await?;
         check(kind == HANDSHAKE, format!("{suite:#x}: {kind}, {last}"))?;
     }
     Ok(())
 }
 
 pub(super) async fn a_record_of_tls_that_is_too_large_ends_the_connection(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut socket = tcp(source, company.server.c2s_tls).await?;
+) -> ActResult {
+    let mut socket = tcp(source, servers.server.c2s_tls).await?;
     socket.write_all(&[HANDSHAKE, 3, 3, 0xff, 0xff]).await?;
     drop(socket.write_all(&vec![1; 70_000]).await);
-    rest(&mut socket).await?;
+    read_to_close(&mut socket).await?;
     Ok(())
 }
 
+/// Non-TLS bytes on the direct TLS port close the connection, with at most an alert.
 pub(super) async fn what_is_no_handshake_ends_the_connection(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     for bytes in [
         &b"<?xml version='1.0'?><stream:stream>"[..],
         b"GET / HTTP/1.1\r\n\r\n",
         &[0; 64],
         &[0xff; 64],
     ] {
-        let mut socket = tcp(source, company.server.c2s_tls).await?;
+        let mut socket = tcp(source, servers.server.c2s_tls).await?;
         socket.write_all(bytes).await?;
-        let answer = rest(&mut socket).await?;
+        let answer = read_to_close(&mut socket).await?;
         let alert = answer.first().is_none_or(|kind| *kind == ALERT);
         check(alert, format!("{answer:?}"))?;
     }

@@ -1,31 +1,31 @@
-//! Whether what happens is what the row wants.
+//! Checks the server's response against a row's expected outcome.
 
 use rookery_testkit::{Client, ClientError, Received};
 use rookery_xml::Element;
 
-use crate::row::{Outcome, Stage};
+use crate::row::{ExpectedOutcome, ConnectionStage};
 
 const STREAM: &str = "http://etherx.jabber.org/streams";
 const STREAMS: &str = "urn:ietf:params:xml:ns:xmpp-streams";
 const STANZAS: &str = "urn:ietf:params:xml:ns:xmpp-stanzas";
 const SASL: &str = "urn:ietf:params:xml:ns:xmpp-sasl";
 
-/// Waits for what happens, and says what is wrong with it.
-pub(crate) async fn judge(
+/// Waits for the server's response, and returns an error if it does not match `outcome`.
+pub(crate) async fn check(
     client: &mut Client,
-    stage: Stage,
-    outcome: &Outcome,
+    stage: ConnectionStage,
+    outcome: &ExpectedOutcome,
 ) -> Result<(), String> {
     match outcome {
-        Outcome::Closed => closed(client).await,
-        Outcome::Stream(condition) => ended(client, condition).await,
-        Outcome::Alert => alerted(client).await,
-        Outcome::Ignored => ignored(client, stage).await,
+        ExpectedOutcome::Closed => closed(client).await,
+        ExpectedOutcome::Stream(condition) => ended(client, condition).await,
+        ExpectedOutcome::Alert => alerted(client).await,
+        ExpectedOutcome::Ignored => ignored(client, stage).await,
         _ => answered(client, outcome).await,
     }
 }
 
-/// The next thing that is no header.
+/// Receives the next event, skipping stream headers.
 async fn next(client: &mut Client) -> Result<Received, String> {
     loop {
         match client.receive().await {
@@ -47,7 +47,7 @@ async fn closed(client: &mut Client) -> Result<(), String> {
     }
 }
 
-/// What comes is not XML any more, but an alert of TLS (RFC 8446 §6).
+/// Expects a TLS alert (RFC 8446 §6), which the client sees as invalid XML.
 async fn alerted(client: &mut Client) -> Result<(), String> {
     match client.receive().await {
         Err(ClientError::Xml(_)) => Ok(()),
@@ -55,8 +55,8 @@ async fn alerted(client: &mut Client) -> Result<(), String> {
     }
 }
 
-/// A stream error, once a header was there, and then the end of everything (RFC 6120 §4.9.1.1). The
-/// connection ends when the client has closed its side.
+/// Expects a stream error and the closing stream tag (RFC 6120 §4.9.1.1). The server must close the connection
+/// once the client has closed its side.
 async fn ended(client: &mut Client, condition: &str) -> Result<(), String> {
     let Received::Element(error) = next(client).await? else {
         return Err("the connection ended without an error".to_owned());
@@ -73,7 +73,7 @@ async fn ended(client: &mut Client, condition: &str) -> Result<(), String> {
         received => return Err(format!("after the error: {}", shown(&received))),
     }
     drop(client.send("</stream:stream>").await);
-    // After bytes that were no XML the server may not find the end of the stream in what follows.
+    // After malformed XML, the server may not recognise the closing tag.
     drop(client.shut_down().await);
     match next(client).await? {
         Received::Closed => Ok(()),
@@ -81,12 +81,12 @@ async fn ended(client: &mut Client, condition: &str) -> Result<(), String> {
     }
 }
 
-/// The next answer is that to a question that anybody may ask at this stage.
-async fn ignored(client: &mut Client, stage: Stage) -> Result<(), String> {
+/// Checks that the input got no response: the next element must be the reply to a harmless follow-up request.
+async fn ignored(client: &mut Client, stage: ConnectionStage) -> Result<(), String> {
     let question = match stage {
-        Stage::Bound => "<iq type='get' id='after'><ping xmlns='urn:xmpp:ping'/></iq>",
-        Stage::Secured => "<abort xmlns='urn:ietf:params:xml:ns:xmpp-sasl'/>",
-        _ => return Err("nothing can be asked here".to_owned()),
+        ConnectionStage::Bound => "<iq type='get' id='after'><ping xmlns='urn:xmpp:ping'/></iq>",
+        ConnectionStage::Secured => "<abort xmlns='urn:ietf:params:xml:ns:xmpp-sasl'/>",
+        _ => return Err("no follow-up request for this stage".to_owned()),
     };
     client
         .send(question)
@@ -99,25 +99,25 @@ async fn ignored(client: &mut Client, stage: Stage) -> Result<(), String> {
     }
 }
 
-async fn answered(client: &mut Client, outcome: &Outcome) -> Result<(), String> {
+async fn answered(client: &mut Client, outcome: &ExpectedOutcome) -> Result<(), String> {
     let own = client.jid().to_owned();
     let answer = match next(client).await? {
         Received::Element(answer) => answer,
         received => return Err(shown(&received)),
     };
     let holds = match outcome {
-        Outcome::Sasl(condition) => {
+        ExpectedOutcome::Sasl(condition) => {
             answer.is("failure", SASL) && is_among(named(&answer, SASL), condition)
         }
-        Outcome::Stanza(condition) => {
+        ExpectedOutcome::Stanza(condition) => {
             // In the namespace of its stream.
             let error = answer.child("error", answer.namespace());
             answer.attribute("type") == Some("error")
                 && is_among(error.and_then(|error| named(error, STANZAS)), condition)
         }
-        Outcome::Element(name) => answer.name() == name,
-        Outcome::Result => answer.attribute("type") == Some("result"),
-        Outcome::Stamped => {
+        ExpectedOutcome::Element(name) => answer.name() == name,
+        ExpectedOutcome::Result => answer.attribute("type") == Some("result"),
+        ExpectedOutcome::Stamped => {
             answer.attribute("from") == Some(own.as_str())
                 && answer.attribute("type") != Some("error")
         }
@@ -130,7 +130,7 @@ async fn answered(client: &mut Client, outcome: &Outcome) -> Result<(), String> 
     }
 }
 
-/// Whether it is the condition that is wanted, or one of them where the standard leaves the choice.
+/// Whether the condition is in `wanted`, which lists alternatives as `a|b` where the standard allows several.
 fn is_among(named: Option<&str>, wanted: &str) -> bool {
     named.is_some_and(|named| wanted.split('|').any(|it| it == named))
 }
@@ -150,13 +150,13 @@ fn shown(received: &Received) -> String {
     }
 }
 
-/// The names in an element, for people.
+/// Formats the element names of a tree for a failure message.
 fn describe(element: &Element) -> String {
     let children: Vec<_> = element.children().map(describe).collect();
     format!("<{}>{}</>", element.name(), children.concat())
 }
 
-/// What was sent to somebody who had closed already is not what matters.
+/// Ignores I/O errors from a send, because the server may already have closed the connection.
 pub(crate) fn sent(result: Result<(), ClientError>) -> Result<(), String> {
     match result {
         Ok(()) | Err(ClientError::Io(_)) => Ok(()),

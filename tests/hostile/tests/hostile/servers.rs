@@ -1,4 +1,4 @@
-//! The servers under attack, the attackers' connections, and somebody who only wants to talk meanwhile.
+//! The servers under test, the hostile clients' connections, and a well-behaved client that checks availability.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -8,41 +8,41 @@ use rookery_testkit::{Client, ClientError, Options, Server, free_address};
 use tokio::time::timeout;
 
 use crate::component;
-use crate::row::Stage;
+use crate::row::ConnectionStage;
 
-/// Somebody else is served within this time, whatever goes on.
-const TIMELY: Duration = Duration::from_secs(10);
+/// Maximum response time for a well-behaved client during any row.
+const MAX_LATENCY: Duration = Duration::from_secs(10);
 
-/// What a row works with.
-pub(crate) struct Company {
-    /// With its settings as they are shipped, and a component.
+/// The servers that the table rows share.
+pub(crate) struct TestServers {
+    /// A server with default limits and one component.
     pub(crate) server: Server,
-    /// Where components of that server connect.
+    /// The address of that server's component listener.
     pub(crate) components: SocketAddr,
-    /// With little patience.
-    pub(crate) hurried: Server,
-    /// With little room for everything; anybody may make an account.
-    pub(crate) frugal: Server,
+    /// A server with short timeouts and low limits on unauthenticated clients.
+    pub(crate) short_timeouts: Server,
+    /// A server with low quotas and open registration.
+    pub(crate) low_limits: Server,
 }
 
-/// Somebody who is served all the time.
-pub(crate) struct Witness {
+/// A well-behaved client that checks that the server is still responsive.
+pub(crate) struct Canary {
     client: Client,
 }
 
-// === impl Company ===
+// === impl TestServers ===
 
-impl Company {
-    /// Servers with these accounts.
-    pub(crate) async fn gather(accounts: Vec<String>) -> Self {
+impl TestServers {
+    /// Starts the shared servers with these accounts.
+    pub(crate) async fn start(accounts: Vec<String>) -> Self {
         let options = |extra: &str| Options {
             accounts: accounts.clone(),
             extra: format!("[log]\nlevel = \"warn\"\n[auth]\niterations = 4096\n{extra}"),
             ..Options::default()
         };
-        let hurried = "failures_per_address = 3\n[limits]\nunauthenticated_per_address = 20\n[stream]\n\
+        let short_timeouts = "failures_per_address = 3\n[limits]\nunauthenticated_per_address = 20\n[stream]\n\
                        negotiation_timeout_seconds = 4\nclose_timeout_seconds = 1\n";
-        let frugal = "[session]\nmax_outgoing_bytes = 262144\n[session.client_state]\nmax_bytes = 65536\n[router]\nsessions_per_account = 5\n\
+        let low_limits = "[session]\nmax_outgoing_bytes = 262144\n[session.client_state]\nmax_bytes = 65536\n[router]\nsessions_per_account = 5\n\
                       roster_items = 20\nroster_bytes = 2000\nsubscription_requests = 3\n\
                       offline_messages = 3\n[features]\nbytes_per_account = 20000\n\
                       [features.vcard]\nmax_bytes = 4096\n[features.private_storage]\n\
@@ -54,17 +54,17 @@ impl Company {
         Self {
             server: Server::start(options(&component)).await.unwrap(),
             components,
-            hurried: Server::start(options(hurried)).await.unwrap(),
-            frugal: Server::start(options(frugal)).await.unwrap(),
+            short_timeouts: Server::start(options(short_timeouts)).await.unwrap(),
+            low_limits: Server::start(options(low_limits)).await.unwrap(),
         }
     }
 
-    /// A server that serves nobody else, with these settings.
-    pub(crate) async fn alone(settings: &str, accounts: &[&str]) -> io::Result<Server> {
+    /// Starts a dedicated server with these settings.
+    pub(crate) async fn dedicated(settings: &str, accounts: &[&str]) -> io::Result<Server> {
         Server::start(Self::options(settings, accounts)).await
     }
 
-    /// Those of such a server.
+    /// The options for a dedicated server.
     pub(crate) fn options(settings: &str, accounts: &[&str]) -> Options {
         Options {
             accounts: accounts.iter().map(|name| (*name).to_owned()).collect(),
@@ -74,64 +74,64 @@ impl Company {
     }
 
     /// The servers that many rows share.
-    pub(crate) fn servers(&self) -> [&Server; 3] {
-        [&self.server, &self.hurried, &self.frugal]
+    pub(crate) fn all(&self) -> [&Server; 3] {
+        [&self.server, &self.short_timeouts, &self.low_limits]
     }
 
-    /// A connection of `user` at a stage, from an address of its own, and with a resource of its own: what was
-    /// still on its way to the session of another row is no matter of this one.
-    pub(crate) async fn bring(
+    /// Connects as `user` from `source` and negotiates up to `stage`. The resource is unique to the source address,
+    /// so that stanzas in flight to another row's session cannot arrive here.
+    pub(crate) async fn negotiate(
         server: &Server,
         source: IpAddr,
         user: &str,
-        stage: Stage,
+        stage: ConnectionStage,
     ) -> Result<Client, ClientError> {
         let mut client = Client::connect_from(source, server.c2s).await?;
-        if stage == Stage::Tcp {
+        if stage == ConnectionStage::Tcp {
             return Ok(client);
         }
         client.open("localhost").await?;
-        if stage == Stage::Clear {
+        if stage == ConnectionStage::Clear {
             return Ok(client);
         }
         client.start_tls(&server.trust(&[])?, "localhost").await?;
         client.restart();
-        if stage == Stage::Tls {
+        if stage == ConnectionStage::Tls {
             return Ok(client);
         }
         client.open("localhost").await?;
-        if stage == Stage::Secured {
+        if stage == ConnectionStage::Secured {
             return Ok(client);
         }
         client.authenticate(user, Server::PASSWORD).await?;
         client.restart();
-        if stage == Stage::Authenticated {
+        if stage == ConnectionStage::Authenticated {
             return Ok(client);
         }
         client.open("localhost").await?;
-        if stage == Stage::Bound {
+        if stage == ConnectionStage::Bound {
             client.bind(&format!("harm-{source}")).await?;
         }
         Ok(client)
     }
 }
 
-/// An address for each row: failures of one are not held against another.
+/// A unique loopback address for each row, so that per-address limits do not carry over between rows.
 pub(crate) fn source(theme: usize, row: usize) -> IpAddr {
     let byte = |number: usize| u8::try_from(number).unwrap();
     IpAddr::V4(Ipv4Addr::new(127, 1 + byte(theme), 1, 1 + byte(row)))
 }
 
-// === impl Witness ===
+// === impl Canary ===
 
-impl Witness {
-    pub(crate) async fn arrive(server: &Server, user: &str) -> Self {
+impl Canary {
+    pub(crate) async fn log_in(server: &Server, user: &str) -> Self {
         let mut client = server.log_in(user, "witness").await.unwrap();
         client.become_available(0).await.unwrap();
         Self { client }
     }
 
-    /// Fails if the server does not carry a message and answer a request in time.
+    /// Fails unless the server delivers a message and answers a ping in time.
     pub(crate) async fn is_served(&mut self) -> Result<(), String> {
         let jid = self.client.jid().to_owned();
         let talk = async {
@@ -139,10 +139,10 @@ impl Witness {
             self.client.hear().await?;
             self.client.ping("localhost").await
         };
-        match timeout(TIMELY, talk).await {
+        match timeout(MAX_LATENCY, talk).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(format!("somebody else is not served: {error}")),
-            Err(_) => Err("somebody else is not served in time".to_owned()),
+            Ok(Err(error)) => Err(format!("the canary client failed: {error}")),
+            Err(_) => Err("the canary client timed out".to_owned()),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! People who use a server as they may: who talk, who come and go, who do not read.
+//! Ordinary clients of the soak test: chatting users, short sessions and slow readers.
 
 use std::time::Duration;
 
@@ -6,15 +6,15 @@ use rookery_testkit::{Client, ClientError, Received, Server};
 use rookery_xml::Element;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
-use crate::Soak;
+use crate::SoakContext;
 
-/// A talker says something this often.
-const PACE: Duration = Duration::from_millis(100);
-/// Every so many messages a talker shows another presence.
+/// Interval between a chatting user's messages.
+const SEND_INTERVAL: Duration = Duration::from_millis(100);
+/// A chatting user changes its presence after this many messages.
 const MESSAGES_PER_PRESENCE: u64 = 20;
 /// How long the last message may take.
-const LAST_WORDS: Duration = Duration::from_secs(10);
-/// How many messages of 64 KiB are more than kernel and server keep for one client.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
+/// Enough 64 KiB messages to overflow the kernel's and the server's buffers for one client.
 const FLOOD: usize = 160;
 const PAUSE: Duration = Duration::from_millis(200);
 
@@ -22,7 +22,7 @@ pub(crate) fn talker(number: usize) -> String {
     format!("talker{number}")
 }
 
-pub(crate) fn passer_by(number: usize) -> String {
+pub(crate) fn visitor(number: usize) -> String {
     format!("passer{number}")
 }
 
@@ -34,8 +34,8 @@ pub(crate) fn flooder(number: usize) -> String {
     format!("flooder{number}")
 }
 
-/// Talks with a friend until the end. Every message carries the time at which it was sent.
-pub(crate) async fn talks(soak: &Soak, number: usize) {
+/// Chats with a partner until the test ends. Each message carries its send time.
+pub(crate) async fn run_talker(soak: &SoakContext, number: usize) {
     let mut client = soak.server.log_in(&talker(number), "desk").await.unwrap();
     let friend = format!("{}@localhost", talker(number ^ 1));
     client.become_available(0).await.unwrap();
@@ -43,36 +43,36 @@ pub(crate) async fn talks(soak: &Soak, number: usize) {
         let presence = format!("<presence to='{friend}' type='{kind}'/>");
         client.send(presence).await.unwrap();
     }
-    // What the other one got before it was there it would get late.
+    // Wait for the partner: messages sent while it is offline would distort the latency.
     let is_there = |from: &str| from.starts_with(&friend) && from != friend;
     let comes = |it: &Element| {
         it.is("presence", "jabber:client") && it.attribute("from").is_some_and(is_there)
     };
     client.until(comes).await.unwrap();
-    let mut pace = interval(PACE);
+    let mut pace = interval(SEND_INTERVAL);
     pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut said = 0_u64;
-    while soak.goes_on() {
+    while soak.is_running() {
         tokio::select! {
             _ = pace.tick() => {
                 said += 1;
-                soak.vitals.sent();
+                soak.stats.sent();
                 client.tell(&friend, &format!("sent {}", soak.start.elapsed().as_micros())).await.unwrap();
                 if said.is_multiple_of(MESSAGES_PER_PRESENCE) {
                     client.send(format!("<presence><status>{said}</status></presence>")).await.unwrap();
                 }
             }
-            received = client.receive() => listen(soak, received.unwrap()),
+            received = client.receive() => record_latency(soak, received.unwrap()),
         }
     }
-    let enough = Instant::now() + LAST_WORDS;
+    let enough = Instant::now() + DRAIN_TIMEOUT;
     while let Ok(received) = client.receive_until(enough).await {
-        listen(soak, received);
+        record_latency(soak, received);
     }
     client.log_out().await.unwrap();
 }
 
-fn listen(soak: &Soak, received: Received) {
+fn record_latency(soak: &SoakContext, received: Received) {
     let Received::Element(element) = received else {
         panic!("{received:?}");
     };
@@ -82,18 +82,18 @@ fn listen(soak: &Soak, received: Received) {
     let sent = body.as_deref().and_then(|body| body.strip_prefix("sent "));
     if let Some(sent) = sent {
         let sent = soak.start + Duration::from_micros(sent.parse().unwrap());
-        soak.vitals.heard(sent.elapsed());
+        soak.stats.received(sent.elapsed());
     }
 }
 
-/// Logs in, does this and that, and leaves: politely, in silence, or in the middle of a word.
-pub(crate) async fn comes_and_goes(soak: &Soak, number: usize) {
+/// Repeatedly logs in, sends a few stanzas, and disconnects: cleanly, abruptly, or in the middle of a stanza.
+pub(crate) async fn run_visitor(soak: &SoakContext, number: usize) {
     let mut visits = 0_usize;
-    while soak.goes_on() {
+    while soak.is_running() {
         visits += 1;
         let mut client = soak
             .server
-            .log_in(&passer_by(number), "door")
+            .log_in(&visitor(number), "door")
             .await
             .unwrap();
         let roster = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
@@ -112,27 +112,27 @@ pub(crate) async fn comes_and_goes(soak: &Soak, number: usize) {
                 client.shut_down().await.unwrap();
             }
         }
-        soak.vitals.visited();
+        soak.stats.visited();
         sleep(PAUSE).await;
     }
 }
 
-/// Is sent more than it reads, again and again. The server lets it go before it does by itself.
-pub(crate) async fn does_not_read(soak: &Soak, number: usize) {
+/// Repeatedly floods a client that does not read, so that the server disconnects it.
+pub(crate) async fn run_slow_reader(soak: &SoakContext, number: usize) {
     let mut flooder = soak.server.log_in(&flooder(number), "here").await.unwrap();
     let headline = format!(
         "<message to='{}@localhost/slow' type='headline'><body>{}</body></message>",
         slow(number),
         "a".repeat(64 * 1024)
     );
-    while soak.goes_on() {
+    while soak.is_running() {
         let client = slow_reader(&soak.server, &slow(number)).await.unwrap();
         for _ in 0..FLOOD {
             flooder.send(&headline).await.unwrap();
             flooder.ping("localhost").await.unwrap();
         }
         client.abort();
-        soak.vitals.visited();
+        soak.stats.visited();
         sleep(10 * PAUSE).await;
     }
     flooder.log_out().await.unwrap();

@@ -1,17 +1,17 @@
-//! Requests that are never answered, and answers to what was never asked (RFC 6120 §8.2.3).
+//! Unanswered IQ requests and unsolicited IQ responses (RFC 6120 §8.2.3).
 
 use std::net::IpAddr;
 
-use super::{Verdict, bound, check};
-use crate::company::Company;
+use super::{ActResult, bound, check};
+use crate::servers::TestServers;
 
-/// Thousands of requests to somebody who does not answer; who asked, who was asked and everybody else go on.
+/// Thousands of unanswered requests do not block the sender, the recipient or other clients.
 pub(super) async fn requests_that_nobody_answers_cost_nothing_that_stays(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut silent = company.server.log_in("silent", "here").await?;
-    let mut asker = bound(&company.server, source, "asker").await?;
+) -> ActResult {
+    let mut silent = servers.server.log_in("silent", "here").await?;
+    let mut asker = bound(&servers.server, source, "asker").await?;
     for number in 0..3000 {
         let request = format!(
             "<iq type='get' id='{number}' to='silent@localhost/here'><x xmlns='urn:example:x'/></iq>"
@@ -31,16 +31,16 @@ pub(super) async fn requests_that_nobody_answers_cost_nothing_that_stays(
     Ok(())
 }
 
-/// The server pushes each change of the roster to a client that never says that it has it (RFC 6121 §2.1.6).
+/// The server pushes every roster change to a client that never acknowledges a push (RFC 6121 §2.1.6).
 pub(super) async fn pushes_that_nobody_answers_cost_nothing_that_stays(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     const CHANGES: usize = 300;
-    let mut silent = company.server.log_in("asked", "here").await?;
+    let mut silent = servers.server.log_in("asked", "here").await?;
     let roster = "<iq type='get' id='r'><query xmlns='jabber:iq:roster'/></iq>";
     silent.ask("r", roster).await?;
-    let mut busy = bound(&company.server, source, "asked").await?;
+    let mut busy = bound(&servers.server, source, "asked").await?;
     let changes = (0..CHANGES).map(|number| {
         format!(
             "<iq type='set' id='{number}'><query xmlns='jabber:iq:roster'>\
@@ -59,14 +59,14 @@ pub(super) async fn pushes_that_nobody_answers_cost_nothing_that_stays(
     Ok(())
 }
 
-/// Ever new capabilities are shown, which the server wants to know (XEP-0115 §6.2). It does not ask more often than
-/// it was given reason to; whether there is no answer, or one that is huge and wrong, nothing comes of it.
+/// A client keeps advertising new capability hashes, which the server queries at most once each (XEP-0115 §6.2).
+/// Missing responses and huge, wrong responses have no effect.
 pub(super) async fn capabilities_that_nobody_explains_cost_nothing_that_stays(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
+) -> ActResult {
     const TIMES: usize = 500;
-    let mut client = bound(&company.server, source, "greedy").await?;
+    let mut client = bound(&servers.server, source, "greedy").await?;
     let presence = (0..TIMES).map(|number| {
         format!(
             "<presence><c xmlns='http://jabber.org/protocol/caps' hash='sha-1' \
@@ -101,12 +101,12 @@ pub(super) async fn capabilities_that_nobody_explains_cost_nothing_that_stays(
     Ok(())
 }
 
-/// Answers to questions that the server never asked change nothing, whatever they say.
+/// Responses to requests that the server never sent have no effect.
 pub(super) async fn answers_to_nothing_change_nothing(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = bound(&company.server, source, "items").await?;
+) -> ActResult {
+    let mut client = bound(&servers.server, source, "items").await?;
     let forged = (0..2000).map(|number| {
         format!(
             "<iq type='result' id='{number}'><query xmlns='jabber:iq:roster'>\

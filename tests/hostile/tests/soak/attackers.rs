@@ -1,4 +1,4 @@
-//! People who mean harm, again and again.
+//! Hostile clients of the soak test.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -6,24 +6,24 @@ use std::time::Duration;
 use rookery_testkit::{Client, ClientError, Received, Server};
 use tokio::time::{sleep, timeout};
 
-use crate::{Soak, people};
+use crate::{SoakContext, users};
 
 const PAUSE: Duration = Duration::from_millis(250);
-/// How long an attacker waits for an end before it goes by itself.
+/// How long an attacker waits for the server to close the connection.
 const LINGER: Duration = Duration::from_secs(8);
 
 pub(crate) fn attacker(number: usize) -> String {
     format!("attacker{number}")
 }
 
-/// Tries one thing after the other until the end.
-pub(crate) async fn attacks(soak: &Soak, number: usize) {
+/// Cycles through the hostile inputs until the test ends.
+pub(crate) async fn attacks(soak: &SoakContext, number: usize) {
     let mut attack = number;
-    while soak.goes_on() {
+    while soak.is_running() {
         attack += 1;
-        // Whatever breaks, breaks for the attacker.
+        // Errors on the attacker's own connection are expected.
         drop(attempt(&soak.server, &attacker(number), attack).await);
-        soak.vitals.attacked();
+        soak.stats.attacked();
         sleep(PAUSE).await;
     }
 }
@@ -31,7 +31,7 @@ pub(crate) async fn attacks(soak: &Soak, number: usize) {
 async fn attempt(server: &Server, user: &str, attack: usize) -> Result<(), ClientError> {
     match attack % 12 {
         0 => {
-            say(
+            send_until_closed(
                 connect(server, attack).await?,
                 b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n",
             )
@@ -39,7 +39,7 @@ async fn attempt(server: &Server, user: &str, attack: usize) -> Result<(), Clien
         }
         1 => {
             let client = Client::connect_from(source(attack), server.c2s_tls).await?;
-            say(client, &[0x16, 3, 1, 0xff, 0xff, 1, 2, 3, 4]).await
+            send_until_closed(client, &[0x16, 3, 1, 0xff, 0xff, 1, 2, 3, 4]).await
         }
         2 => half_a_login(server, attack).await,
         3 => {
@@ -50,25 +50,25 @@ async fn attempt(server: &Server, user: &str, attack: usize) -> Result<(), Clien
             client.abort();
             Ok(())
         }
-        4 => say(connect(server, attack).await?, b"").await,
+        4 => send_until_closed(connect(server, attack).await?, b"").await,
         5 => guess_passwords(server, user, attack).await,
-        6 => inside(server, user, "<!DOCTYPE a [<!ENTITY b 'c'>]>").await,
-        7 => inside(server, user, &"<a>".repeat(10_000)).await,
+        6 => send_in_session(server, user, "<!DOCTYPE a [<!ENTITY b 'c'>]>").await,
+        7 => send_in_session(server, user, &"<a>".repeat(10_000)).await,
         8 => {
-            inside(
+            send_in_session(
                 server,
                 user,
                 &format!("<message><body>{}", "x".repeat(400_000)),
             )
             .await
         }
-        9 => inside(server, user, &many_attributes()).await,
+        9 => send_in_session(server, user, &many_attributes()).await,
         10 => pile_up(server, user).await,
         _ => flood_roster(server, user).await,
     }
 }
 
-/// Another address for each attack.
+/// A different loopback address for each attack.
 fn source(attack: usize) -> IpAddr {
     let [.., high, low] = attack.to_be_bytes();
     IpAddr::V4(Ipv4Addr::new(127, 1, high, low))
@@ -78,16 +78,16 @@ async fn connect(server: &Server, attack: usize) -> Result<Client, ClientError> 
     Client::connect_from(source(attack), server.c2s).await
 }
 
-/// Says something, and waits for the end.
-async fn say(mut client: Client, bytes: &[u8]) -> Result<(), ClientError> {
+/// Sends the bytes, and waits for the server to close the connection.
+async fn send_until_closed(mut client: Client, bytes: &[u8]) -> Result<(), ClientError> {
     client.send(bytes).await?;
     drop(timeout(LINGER, client.closed()).await);
     Ok(())
 }
 
-async fn inside(server: &Server, user: &str, bytes: &str) -> Result<(), ClientError> {
+async fn send_in_session(server: &Server, user: &str, bytes: &str) -> Result<(), ClientError> {
     let client = server.log_in(user, "harm").await?;
-    say(client, bytes.as_bytes()).await
+    send_until_closed(client, bytes.as_bytes()).await
 }
 
 async fn half_a_login(server: &Server, attack: usize) -> Result<(), ClientError> {
@@ -97,7 +97,7 @@ async fn half_a_login(server: &Server, attack: usize) -> Result<(), ClientError>
         .send("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>")
         .await?;
     client.element().await?;
-    say(client, &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc]).await
+    send_until_closed(client, &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc]).await
 }
 
 async fn guess_passwords(server: &Server, user: &str, attack: usize) -> Result<(), ClientError> {
@@ -120,11 +120,11 @@ fn many_attributes() -> String {
     format!("<message {}/>", attributes.collect::<Vec<_>>().join(" "))
 }
 
-/// Requests that nobody answers, to people who are there and people who are not, and nothing is read.
+/// Sends 500 IQ requests that are never answered, and disconnects without reading.
 async fn pile_up(server: &Server, user: &str) -> Result<(), ClientError> {
     let mut client = server.log_in(user, "harm").await?;
     for number in 0..500 {
-        let to = people::talker(number % 10);
+        let to = users::talker(number % 10);
         client
             .send(format!(
                 "<iq type='get' id='{number}' to='{to}@localhost/desk'><x xmlns='urn:example:x'/></iq>"

@@ -1,44 +1,44 @@
-//! How the server is, window by window: memory, descriptors, the time that a message takes.
+//! Measures the server's memory, file descriptors and message latency in each time window.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use rookery_testkit::Server;
 
-/// Memory may grow by this share, and by this much, between the windows after the warm-up.
+/// Allowed memory growth after the warm-up: a factor plus a constant.
 const GROWTH: f64 = 1.05;
 const GROWTH_KIB: f64 = 6.0 * 1024.0;
-/// The time of a message may grow by this factor, and by this much: others use the machine too.
+/// Allowed latency growth: a factor plus a constant. Generous, because the machine may be busy.
 const SLOWER: f64 = 3.0;
 const SLOWER_MS: f64 = 200.0;
 
-/// What was measured.
+/// Counters and measurements of a soak run.
 #[derive(Debug, Default)]
-pub(crate) struct Vitals {
+pub(crate) struct SoakStats {
     sent: Cell<u64>,
-    heard: Cell<u64>,
+    received: Cell<u64>,
     attacks: Cell<u64>,
     visits: Cell<u64>,
-    /// How long the messages of the current window took.
+    /// Message latencies in the current window.
     took: RefCell<Vec<Duration>>,
-    windows: RefCell<Vec<Window>>,
+    windows: RefCell<Vec<WindowSample>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Window {
+struct WindowSample {
     resident_kib: f64,
     p99_ms: f64,
 }
 
-// === impl Vitals ===
+// === impl SoakStats ===
 
-impl Vitals {
+impl SoakStats {
     pub(crate) fn sent(&self) {
         self.sent.set(self.sent.get() + 1);
     }
 
-    pub(crate) fn heard(&self, took: Duration) {
-        self.heard.set(self.heard.get() + 1);
+    pub(crate) fn received(&self, took: Duration) {
+        self.received.set(self.received.get() + 1);
         self.took.borrow_mut().push(took);
     }
 
@@ -51,14 +51,14 @@ impl Vitals {
     }
 
     /// How many descriptors a process has open.
-    #[expect(clippy::unused_self, reason = "it is one of the vitals")]
+    #[expect(clippy::unused_self, reason = "grouped with the other measurements")]
     pub(crate) fn descriptors(&self, pid: u32) -> usize {
         std::fs::read_dir(format!("/proc/{pid}/fd"))
             .unwrap()
             .count()
     }
 
-    /// Writes down so many windows, each of this length, and prints them.
+    /// Records and prints the measurements of `windows` windows of this length.
     pub(crate) async fn watch(&self, server: &Server, length: Duration, windows: u32) {
         println!(
             "window\tRSS KiB\tfds\tsessions\tmessages\tp50 ms\tp99 ms\tmax ms\tvisits\tattacks"
@@ -67,7 +67,7 @@ impl Vitals {
             tokio::time::sleep(length).await;
             let mut took = self.took.take();
             took.sort_unstable();
-            let window = Window {
+            let window = WindowSample {
                 resident_kib: resident_kib(server.pid()),
                 p99_ms: quantile_ms(&took, 99),
             };
@@ -87,24 +87,24 @@ impl Vitals {
         }
     }
 
-    /// Whoever talked was heard, and the others did what they are for.
-    pub(crate) fn assert_all_heard(&self) {
-        assert_eq!(self.sent, self.heard);
+    /// Asserts that every chat message was delivered, and that the other clients were active.
+    pub(crate) fn assert_all_received(&self) {
+        assert_eq!(self.sent, self.received);
         assert!(self.sent.get() > 0 && self.visits.get() > 0 && self.attacks.get() > 0);
     }
 
-    /// The second half of the windows after the warm-up is like the first.
+    /// Asserts that memory and latency in the second half of the run, after the warm-up, are close to the first half.
     pub(crate) fn assert_steady(&self, warm_up: usize) {
         let windows = self.windows.borrow();
         let windows = &windows[warm_up..];
         let (early, late) = windows.split_at(windows.len() / 2);
-        let memory = |windows: &[Window]| median(windows, |it| it.resident_kib);
+        let memory = |windows: &[WindowSample]| median(windows, |it| it.resident_kib);
         let (before, after) = (memory(early), memory(late));
         assert!(
             after <= before * GROWTH + GROWTH_KIB,
             "{before} KiB became {after} KiB"
         );
-        let p99 = |windows: &[Window]| median(windows, |it| it.p99_ms);
+        let p99 = |windows: &[WindowSample]| median(windows, |it| it.p99_ms);
         let (before, after) = (p99(early), p99(late));
         assert!(
             after <= before * SLOWER + SLOWER_MS,
@@ -113,13 +113,13 @@ impl Vitals {
     }
 }
 
-fn median(windows: &[Window], of: impl Fn(&Window) -> f64) -> f64 {
+fn median(windows: &[WindowSample], of: impl Fn(&WindowSample) -> f64) -> f64 {
     let mut values: Vec<_> = windows.iter().map(of).collect();
     values.sort_by(f64::total_cmp);
     values[values.len() / 2]
 }
 
-/// The time below which so many of a hundred are.
+/// A percentile of the sorted latencies, in milliseconds.
 fn quantile_ms(sorted: &[Duration], percent: usize) -> f64 {
     let index = (sorted.len() * percent / 100).min(sorted.len().saturating_sub(1));
     sorted

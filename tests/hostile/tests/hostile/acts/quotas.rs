@@ -1,19 +1,19 @@
-//! What clients have the server keep for them: vCards, private elements, block lists.
+//! Limits on data that clients store on the server: vCards, private XML, block lists and rosters.
 
 use std::error::Error;
 use std::net::IpAddr;
 
 use rookery_testkit::Client;
 
-use super::{Verdict, bound, check, has_error};
-use crate::company::Company;
+use super::{ActResult, bound, check, has_error};
+use crate::servers::TestServers;
 
-/// As the frugal server is set.
+/// These limits match the configuration of the `low_limits` server.
 const VCARD_BYTES: usize = 4096;
 const ELEMENTS: usize = 10;
 const BLOCKED: usize = 20;
 
-/// Sends a request to the client's account, and says what came of it: `result`, or the condition.
+/// Sends an IQ set to the client's account. Returns `result`, or the error condition.
 async fn set(client: &mut Client, payload: &str) -> Result<String, Box<dyn Error>> {
     let answer = client
         .ask("set", format!("<iq type='set' id='set'>{payload}</iq>"))
@@ -28,7 +28,7 @@ async fn set(client: &mut Client, payload: &str) -> Result<String, Box<dyn Error
     Ok(condition.name().to_owned())
 }
 
-async fn comes_to(client: &mut Client, payload: &str, wanted: &str) -> Verdict {
+async fn expect_outcome(client: &mut Client, payload: &str, wanted: &str) -> ActResult {
     let outcome = set(client, payload).await?;
     let shown: String = payload.chars().take(80).collect();
     check(outcome == wanted, format!("{shown}: {outcome}"))
@@ -44,7 +44,7 @@ fn element(name: &str, bytes: usize) -> String {
     format!("<query xmlns='jabber:iq:private'><{name} xmlns='urn:x'>{text}</{name}></query>")
 }
 
-/// How many bytes of text a request gets.
+/// Sends an IQ get, and returns the length of the text in the response.
 async fn kept(client: &mut Client, payload: &str) -> Result<usize, Box<dyn Error>> {
     let request = format!("<iq type='get' id='get'>{payload}</iq>");
     let answer = client.ask("get", request).await?;
@@ -55,12 +55,12 @@ async fn kept(client: &mut Client, payload: &str) -> Result<usize, Box<dyn Error
     Ok(inner.text().len())
 }
 
-/// One that is too large is refused, and the one before it stays; many that are not follow each other.
-pub(super) async fn a_vcard_has_so_many_bytes(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = bound(&company.frugal, source, "vcards").await?;
-    comes_to(&mut client, &vcard(VCARD_BYTES / 2), "result").await?;
+/// An oversized vCard is refused and the previous one is kept. Pipelined valid updates are applied in order.
+pub(super) async fn a_vcard_has_so_many_bytes(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "vcards").await?;
+    expect_outcome(&mut client, &vcard(VCARD_BYTES / 2), "result").await?;
     for bytes in [VCARD_BYTES, 10 * VCARD_BYTES, 50 * VCARD_BYTES] {
-        comes_to(&mut client, &vcard(bytes), "not-acceptable").await?;
+        expect_outcome(&mut client, &vcard(bytes), "not-acceptable").await?;
     }
     let get = "<vCard xmlns='vcard-temp'/>";
     let bytes = kept(&mut client, get).await?;
@@ -82,24 +82,25 @@ pub(super) async fn a_vcard_has_so_many_bytes(company: &Company, source: IpAddr)
     check(bytes == 1099, format!("{bytes} bytes are kept of the last"))
 }
 
-pub(super) async fn private_elements_have_a_number(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = bound(&company.frugal, source, "elements").await?;
+/// The number of private XML elements is limited. Replacing or deleting one still works at the limit.
+pub(super) async fn private_elements_have_a_number(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "elements").await?;
     for number in 0..ELEMENTS + 3 {
         let wanted = if number < ELEMENTS {
             "result"
         } else {
             "resource-constraint"
         };
-        comes_to(&mut client, &element(&format!("e{number}"), 10), wanted).await?;
+        expect_outcome(&mut client, &element(&format!("e{number}"), 10), wanted).await?;
     }
-    comes_to(&mut client, &element("e0", 20), "result").await?;
-    comes_to(&mut client, &element("e0", 0), "result").await?;
-    comes_to(&mut client, &element("another", 10), "result").await
+    expect_outcome(&mut client, &element("e0", 20), "result").await?;
+    expect_outcome(&mut client, &element("e0", 0), "result").await?;
+    expect_outcome(&mut client, &element("another", 10), "result").await
 }
 
-/// All that is kept for an account is counted together. Who is full may still take away, and nobody else is.
-pub(super) async fn an_account_keeps_so_many_bytes(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = bound(&company.frugal, source, "hoarder").await?;
+/// One quota covers all data of an account. A full account can still delete, and other accounts are unaffected.
+pub(super) async fn an_account_keeps_so_many_bytes(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "hoarder").await?;
     let mut number = 0;
     loop {
         let outcome = set(&mut client, &element(&format!("e{number}"), 3000)).await?;
@@ -108,24 +109,24 @@ pub(super) async fn an_account_keeps_so_many_bytes(company: &Company, source: Ip
         }
         check(outcome == "result", outcome)?;
         number += 1;
-        check(number < ELEMENTS, "there is no end to it")?;
+        check(number < ELEMENTS, "the quota is not enforced")?;
     }
-    comes_to(&mut client, &vcard(3000), "resource-constraint").await?;
-    comes_to(&mut client, &element("e0", 0), "result").await?;
-    comes_to(&mut client, &vcard(3000), "result").await?;
+    expect_outcome(&mut client, &vcard(3000), "resource-constraint").await?;
+    expect_outcome(&mut client, &element("e0", 0), "result").await?;
+    expect_outcome(&mut client, &vcard(3000), "result").await?;
     let bytes = kept(&mut client, &element("e1", 0)).await?;
     check(bytes == 3000, format!("{bytes} bytes are left of another"))?;
-    let mut other = bound(&company.frugal, source, "modest").await?;
-    comes_to(&mut other, &vcard(3000), "result").await
+    let mut other = bound(&servers.low_limits, source, "modest").await?;
+    expect_outcome(&mut other, &vcard(3000), "result").await
 }
 
-/// What is asked for again and again in one request is told once, or the answer would grow beyond all bounds.
+/// An element named repeatedly in one request is returned once; otherwise the response size would be unbounded.
 pub(super) async fn an_element_is_told_once_however_often_asked(
-    company: &Company,
+    servers: &TestServers,
     source: IpAddr,
-) -> Verdict {
-    let mut client = bound(&company.frugal, source, "repeater").await?;
-    comes_to(&mut client, &element("a", 3000), "result").await?;
+) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "repeater").await?;
+    expect_outcome(&mut client, &element("a", 3000), "result").await?;
     let names = "<a xmlns='urn:x'/><b xmlns='urn:x'/>".repeat(5000);
     let get =
         format!("<iq type='get' id='get'><query xmlns='jabber:iq:private'>{names}</query></iq>");
@@ -139,34 +140,34 @@ pub(super) async fn an_element_is_told_once_however_often_asked(
     let answer = client.ask("get", get).await?;
     check(
         answer.attribute("type") == Some("result"),
-        "many names are no fault",
+        "a request with many names was refused",
     )
 }
 
-pub(super) async fn a_block_list_has_so_many_items(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = bound(&company.frugal, source, "blocker").await?;
+pub(super) async fn a_block_list_has_so_many_items(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "blocker").await?;
     let block =
         |name: &str| format!("<block xmlns='urn:xmpp:blocking'><item jid='{name}'/></block>");
     for number in 0..BLOCKED {
-        comes_to(
+        expect_outcome(
             &mut client,
             &block(&format!("x{number}@localhost")),
             "result",
         )
         .await?;
     }
-    comes_to(&mut client, &block("more@localhost"), "resource-constraint").await?;
-    comes_to(&mut client, &block("x0@localhost"), "result").await?;
+    expect_outcome(&mut client, &block("more@localhost"), "resource-constraint").await?;
+    expect_outcome(&mut client, &block("x0@localhost"), "result").await?;
     let many = (0..3000).map(|number| format!("<item jid='y{number}@localhost'/>"));
     let many = many.collect::<Vec<_>>().concat();
     let many = format!("<block xmlns='urn:xmpp:blocking'>{many}</block>");
-    comes_to(&mut client, &many, "resource-constraint").await?;
+    expect_outcome(&mut client, &many, "resource-constraint").await?;
     let request = "<iq type='get' id='all'><blocklist xmlns='urn:xmpp:blocking'/></iq>";
     let list = client.ask("all", request).await?;
     let list = list.children().next().ok_or("no list")?;
     check(
         list.children().count() == BLOCKED,
-        "what is there does not stay",
+        "existing block list items were lost",
     )?;
     let mut blocked = "<message to='x1@localhost'><body>x</body></message>".to_owned();
     blocked.push_str("<message to='more@localhost'><body>x</body></message>");
@@ -179,17 +180,17 @@ pub(super) async fn a_block_list_has_so_many_items(company: &Company, source: Ip
         has_error(&client.hear().await?, "service-unavailable"),
         "more is blocked",
     )?;
-    comes_to(
+    expect_outcome(
         &mut client,
         "<unblock xmlns='urn:xmpp:blocking'/>",
         "result",
     )
     .await?;
-    comes_to(&mut client, &block("more@localhost"), "result").await
+    expect_outcome(&mut client, &block("more@localhost"), "result").await
 }
 
-pub(super) async fn a_roster_has_so_many_bytes(company: &Company, source: IpAddr) -> Verdict {
-    let mut client = bound(&company.frugal, source, "namer").await?;
+pub(super) async fn a_roster_has_so_many_bytes(servers: &TestServers, source: IpAddr) -> ActResult {
+    let mut client = bound(&servers.low_limits, source, "namer").await?;
     let name = "x".repeat(500);
     let item = |number| {
         let jid = format!("contact{number}@localhost");
@@ -203,10 +204,10 @@ pub(super) async fn a_roster_has_so_many_bytes(company: &Company, source: IpAddr
         }
         check(outcome == "result", outcome)?;
         number += 1;
-        check(number < 5, "there is no end to it")?;
+        check(number < 5, "the roster size limit is not enforced")?;
     }
     let removal = "<query xmlns='jabber:iq:roster'>\
                    <item jid='contact0@localhost' subscription='remove'/></query>";
-    comes_to(&mut client, removal, "result").await?;
-    comes_to(&mut client, &item(9), "result").await
+    expect_outcome(&mut client, removal, "result").await?;
+    expect_outcome(&mut client, &item(9), "result").await
 }
