@@ -1,14 +1,14 @@
-//! coturn, a TURN server: it believes the names and passwords that the server gives out (XEP-0215).
+//! The TURN server coturn accepts the credentials that Rookery issues (XEP-0215).
 
 use std::process::Command;
 
 use rookery_testkit::{Options, Server, free_address};
 
-use crate::process::Process;
+use crate::process::ChildProcess;
 
 const SECRET: &str = "north-north-west";
 
-/// Tries to have one packet relayed, with this password.
+/// Whether coturn relays a packet for these credentials.
 fn relays(port: &str, name: &str, password: &str) -> bool {
     let mut client = Command::new("turnutils_uclient");
     client.args([
@@ -41,7 +41,7 @@ async fn believes_the_credentials_that_clients_are_given_xep_0215() {
         format!("--static-auth-secret={SECRET}"),
         format!("--listening-port={port}"),
     ]);
-    let mut turn = Process::start(&mut turn);
+    let mut turn = ChildProcess::start(&mut turn);
     turn.until("Total General servers");
 
     let options = Options {
@@ -59,8 +59,8 @@ async fn believes_the_credentials_that_clients_are_given_xep_0215() {
     let answer = client.ask("turn", question).await.unwrap();
     let services = answer.child("services", "urn:xmpp:extdisco:2").unwrap();
     let service = services.children().next().unwrap();
-    let said = |name| service.attribute(name).unwrap().to_owned();
-    assert_eq!(said("port"), port);
-    assert!(relays(&port, &said("username"), &said("password")));
-    assert!(!relays(&port, &said("username"), "another password"));
+    let attribute = |name| service.attribute(name).unwrap().to_owned();
+    assert_eq!(attribute("port"), port);
+    assert!(relays(&port, &attribute("username"), &attribute("password")));
+    assert!(!relays(&port, &attribute("username"), "another password"));
 }

@@ -1,16 +1,16 @@
-//! Libraries for JavaScript, and a browser. The scenes are in the folder `javascript`, one process for each.
+//! Tests with JavaScript libraries and a browser. Each scenario in the `javascript` directory runs as one process.
 
 use std::path::Path;
 use std::process::Command;
 
 use rookery_testkit::{Server, free_address};
 
-use crate::process::Process;
+use crate::process::ChildProcess;
 use crate::slixmpp;
-use crate::stage::Stage;
+use crate::fixture::InteropFixture;
 
-/// A scene of a script, which connects here.
-fn scene(stage: &Stage, script: &str, scene: &str, service: &str) -> Command {
+/// Builds the command that runs one scenario of a script against the URL `service`.
+fn scene(fixture: &InteropFixture, script: &str, scene: &str, service: &str) -> Command {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let libraries = manifest.join("../../target/node/package.json");
     assert!(
@@ -21,102 +21,102 @@ fn scene(stage: &Stage, script: &str, scene: &str, service: &str) -> Command {
     command
         .arg(manifest.join("javascript").join(script))
         .arg(scene)
-        .arg(stage.home.path().join("notes"))
+        .arg(fixture.home.path().join("notes"))
         .env("TEST_LIBRARIES", libraries)
         .env("TEST_PASSWORD", Server::PASSWORD)
         .env("TEST_SERVICE", service)
-        .env("NODE_EXTRA_CA_CERTS", stage.authority());
+        .env("NODE_EXTRA_CA_CERTS", fixture.authority());
     command
 }
 
-/// Plays a scene of a script.
-fn play_at(stage: &Stage, script: &str, name: &str, service: &str) {
-    let (status, output) = Process::start(&mut scene(stage, script, name, service)).end();
-    assert!(status.success(), "{output}\n{}", stage.server.log());
+/// Runs a scenario against the URL `service`, and asserts that it succeeds.
+fn play_at(fixture: &InteropFixture, script: &str, name: &str, service: &str) {
+    let (status, output) = ChildProcess::start(&mut scene(fixture, script, name, service)).end();
+    assert!(status.success(), "{output}\n{}", fixture.server.log());
     assert!(output.contains("all went well"), "{output}");
 }
 
-/// The same over TLS.
-fn play(stage: &Stage, script: &str, name: &str) {
-    play_at(stage, script, name, &tls(stage));
+/// Runs a scenario over direct TLS.
+fn play(fixture: &InteropFixture, script: &str, name: &str) {
+    play_at(fixture, script, name, &tls(fixture));
 }
 
-fn tls(stage: &Stage) -> String {
-    format!("xmpps://localhost:{}", stage.server.c2s_tls.port())
+fn tls(fixture: &InteropFixture) -> String {
+    format!("xmpps://localhost:{}", fixture.server.c2s_tls.port())
 }
 
-fn websocket(stage: &Stage) -> String {
-    format!("ws://{}/xmpp-websocket", stage.server.http)
+fn websocket(fixture: &InteropFixture) -> String {
+    format!("ws://{}/xmpp-websocket", fixture.server.http)
 }
 
-fn bosh(stage: &Stage) -> String {
-    format!("http://{}/http-bind", stage.server.http)
+fn bosh(fixture: &InteropFixture) -> String {
+    format!("http://{}/http-bind", fixture.server.http)
 }
 
 #[tokio::test]
 async fn xmpp_js_takes_its_stream_up_again_over_websocket_rfc7395_s3_6() {
-    let stage = Stage::with_https(Some(free_address().unwrap())).await;
-    let port = stage.https.unwrap().port();
+    let fixture = InteropFixture::with_https(Some(free_address().unwrap())).await;
+    let port = fixture.https.unwrap().port();
     let service = format!("wss://localhost:{port}/xmpp-websocket");
-    play_at(&stage, "devices.mjs", "killed", &service);
-    stage.a_stream_was_resumed().await;
+    play_at(&fixture, "devices.mjs", "killed", &service);
+    fixture.await_resumption().await;
 }
 
 #[tokio::test]
 async fn strophe_js_talks_over_websocket_and_bosh() {
-    let stage = Stage::set().await;
-    play_at(&stage, "strophe.mjs", "talk", &websocket(&stage));
-    play_at(&stage, "strophe.mjs", "talk", &bosh(&stage));
+    let fixture = InteropFixture::start().await;
+    play_at(&fixture, "strophe.mjs", "talk", &websocket(&fixture));
+    play_at(&fixture, "strophe.mjs", "talk", &bosh(&fixture));
 }
 
 #[tokio::test]
 async fn stanza_js_talks_over_websocket_and_bosh() {
-    // It acknowledges nothing before it goes: whoever comes next gets it again.
+    // Use a new server each time: stanza.js exits without acknowledging, so its messages would be redelivered.
     for service in [websocket, bosh] {
-        let stage = Stage::set().await;
-        play_at(&stage, "stanza.mjs", "talk", &service(&stage));
+        let fixture = InteropFixture::start().await;
+        play_at(&fixture, "stanza.mjs", "talk", &service(&fixture));
     }
 }
 
 #[tokio::test]
 async fn a_newcomer_logs_in_chats_and_drops_a_picture_in_a_browser() {
-    let stage = Stage::set().await;
+    let fixture = InteropFixture::start().await;
     // Upload URLs name 127.0.0.1, so they are of another origin than the page.
-    let page = format!("http://localhost:{}/", stage.server.http.port());
-    play_at(&stage, "browser.mjs", "picture", &page);
+    let page = format!("http://localhost:{}/", fixture.server.http.port());
+    play_at(&fixture, "browser.mjs", "picture", &page);
 }
 
 #[tokio::test]
 async fn logs_in_and_comes_back_with_a_token_in_one_step() {
-    let stage = Stage::set().await;
-    play(&stage, "login.mjs", "in_one_step");
+    let fixture = InteropFixture::start().await;
+    play(&fixture, "login.mjs", "in_one_step");
 }
 
 #[tokio::test]
 async fn finds_what_was_said_page_by_page() {
-    let stage = Stage::set().await;
-    play(&stage, "archive.mjs", "pages");
+    let fixture = InteropFixture::start().await;
+    play(&fixture, "archive.mjs", "pages");
 }
 
 #[tokio::test]
 async fn sees_what_its_other_device_sends_and_receives() {
-    let stage = Stage::set().await;
-    play(&stage, "devices.mjs", "carbons");
+    let fixture = InteropFixture::start().await;
+    play(&fixture, "devices.mjs", "carbons");
 }
 
 #[tokio::test]
 async fn is_killed_and_takes_its_stream_up_again() {
-    let stage = Stage::set().await;
-    play(&stage, "devices.mjs", "killed");
-    stage.a_stream_was_resumed().await;
+    let fixture = InteropFixture::start().await;
+    play(&fixture, "devices.mjs", "killed");
+    fixture.await_resumption().await;
 }
 
 #[tokio::test]
 async fn is_called_by_a_component_of_slixmpp_when_it_is_away() {
-    let stage = Stage::set().await;
-    let mut service = Process::start(&mut slixmpp::scene(&stage, "component.py", "is_told"));
+    let fixture = InteropFixture::start().await;
+    let mut service = ChildProcess::start(&mut slixmpp::scene(&fixture, "component.py", "is_told"));
     service.until("attached");
-    play(&stage, "devices.mjs", "push");
+    play(&fixture, "devices.mjs", "push");
     service.until("node=xyz secret=s3 count=1");
     let (status, output) = service.end();
     assert!(status.success(), "{output}");

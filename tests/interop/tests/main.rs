@@ -1,5 +1,5 @@
-//! Real clients that nobody here wrote, against a real server process: each logs in, sees presence, sends
-//! and receives. A client that is not installed fails its tests; `.ci/setup test` installs them all.
+//! Third-party clients against a real server process: each logs in, exchanges presence, and sends and receives
+//! messages. The tests of a client fail if it is not installed; `.ci/setup test` installs them all.
 
 #![cfg(test)]
 
@@ -10,4 +10,4 @@ mod pebble;
 mod process;
 mod profanity;
 mod slixmpp;
-mod stage;
+mod fixture;

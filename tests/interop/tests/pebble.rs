@@ -1,4 +1,4 @@
-//! Pebble, an authority for tests of ACME, with a name server that says 127.0.0.1 for every name.
+//! ACME tests with the test CA Pebble, and a DNS server that resolves every name to 127.0.0.1.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,16 @@ use rookery_testkit::{Authority, Client, Options, Server, Trust, free_address};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep};
 
-use crate::process::Process;
+use crate::process::ChildProcess;
 
 const ISSUED: &str = "new certificate issued";
 
-/// Programs that `.ci/setup test` builds where it can.
+/// Path of a Pebble binary, which `.ci/setup test` builds where it can.
 fn program(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../target/pebble/{name}"))
 }
 
-/// What the authority is told, in its own words. It looks for proofs at `http_port`.
+/// Writes Pebble's configuration. It validates HTTP-01 challenges at `http_port`.
 fn configure(home: &Path, directory: &str, http_port: u16) {
     let authority = Authority::new("the web").unwrap();
     let own = authority.issue("localhost").unwrap();
@@ -36,15 +36,15 @@ fn configure(home: &Path, directory: &str, http_port: u16) {
     std::fs::write(home.join("config.json"), config).unwrap();
 }
 
-/// A running authority with its name server.
+/// A running Pebble CA and its DNS server.
 struct Pebble {
     home: TempDir,
     directory: String,
-    _processes: [Process; 2],
+    _processes: [ChildProcess; 2],
 }
 
 impl Pebble {
-    /// Starts an authority that looks for proofs at `http_port`, if the programs are there.
+    /// Starts a CA that validates challenges at `http_port`. Returns `None` if Pebble is not installed.
     fn start(http_port: u16) -> Option<Self> {
         if !program("pebble").exists() {
             eprintln!("skipped: there is no pebble (docs/development/testing.md)");
@@ -60,11 +60,11 @@ impl Pebble {
             format!("-management={management}"),
         ]);
         name_server.arg("-defaultIPv6=");
-        let name_server = Process::start(&mut name_server);
+        let name_server = ChildProcess::start(&mut name_server);
         let mut authority = Command::new(program("pebble"));
         authority.args(["-config", "config.json", "-dnsserver", &names.to_string()]);
         authority.envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0")]);
-        let mut authority = Process::start(authority.current_dir(home.path()));
+        let mut authority = ChildProcess::start(authority.current_dir(home.path()));
         authority.until("Listening on");
         Some(Self {
             home,

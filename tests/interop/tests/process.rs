@@ -1,4 +1,4 @@
-//! A client as a process: what it is given to read, and what it writes.
+//! A third-party client as a child process, driven through its standard input and output.
 
 use std::io::{ErrorKind, Read, Write};
 use std::process::{Child, ChildStdin, Command, ExitStatus, Stdio};
@@ -8,23 +8,23 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long a client may take for one thing.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to wait for expected output or for the process to exit.
+const OUTPUT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A client that runs. It is killed when it is dropped.
-pub(crate) struct Process {
+/// A running child process. It is killed when it is dropped.
+pub(crate) struct ChildProcess {
     child: Child,
     stdin: Option<ChildStdin>,
     output: Receiver<Vec<u8>>,
-    /// Everything that it wrote, errors among the rest.
+    /// All output so far, from both stdout and stderr.
     seen: String,
-    /// Up to where the test has looked.
+    /// Offset in the output of the end of the last match.
     looked: usize,
 }
 
-// === impl Process ===
+// === impl ChildProcess ===
 
-impl Process {
+impl ChildProcess {
     /// Starts a program of the Debian package of the same name.
     pub(crate) fn start(command: &mut Command) -> Self {
         let (mut reader, writer) = std::io::pipe().unwrap();
@@ -59,16 +59,16 @@ impl Process {
         }
     }
 
-    /// Gives it something to read.
+    /// Writes to the process's standard input.
     pub(crate) fn write(&mut self, text: &str) {
         let stdin = self.stdin.as_mut().unwrap();
         stdin.write_all(text.as_bytes()).unwrap();
         stdin.flush().unwrap();
     }
 
-    /// Waits until it has written this text, after what was waited for before.
+    /// Waits until this text appears in the output after the previous match.
     pub(crate) fn until(&mut self, text: &str) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + OUTPUT_TIMEOUT;
         loop {
             let mut found = self.seen.match_indices(text);
             if let Some((at, _)) = found.find(|(at, _)| *at >= self.looked) {
@@ -77,30 +77,30 @@ impl Process {
             }
             assert!(
                 self.read(deadline),
-                "{text:?} was not written, but:\n{}",
+                "{text:?} not found in the output:\n{}",
                 self.seen
             );
         }
     }
 
-    /// Gives it nothing more to read, waits for its end, and gives what it wrote.
+    /// Closes standard input, waits for the process to exit, and returns its status and output.
     pub(crate) fn end(mut self) -> (ExitStatus, String) {
         self.stdin = None;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + OUTPUT_TIMEOUT;
         while self.read(deadline) {}
         assert!(
             Instant::now() < deadline,
-            "it does not end, but writes:\n{}",
+            "the process did not exit; output:\n{}",
             self.seen
         );
         let status = self.child.wait().unwrap();
         (status, std::mem::take(&mut self.seen))
     }
 
-    /// Waits for more output; false when there will be none, or none came in time.
+    /// Waits for more output. Returns false at the end of the output or on timeout.
     fn read(&mut self, deadline: Instant) -> bool {
-        let patience = deadline.saturating_duration_since(Instant::now());
-        match self.output.recv_timeout(patience) {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        match self.output.recv_timeout(timeout) {
             Ok(bytes) => {
                 self.seen.push_str(&String::from_utf8_lossy(&bytes));
                 true
@@ -110,7 +110,7 @@ impl Process {
     }
 }
 
-impl Drop for Process {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
         drop(self.child.kill());
         drop(self.child.wait());

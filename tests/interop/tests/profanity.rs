@@ -1,4 +1,4 @@
-//! Profanity of Debian: a client for the terminal. `script` gives it one, and types.
+//! Tests with Debian's Profanity, a terminal client. `script` provides the terminal and forwards keystrokes.
 
 use std::fs;
 use std::path::Path;
@@ -7,18 +7,18 @@ use std::process::Command;
 use rookery_testkit::{Server, http};
 use rookery_xml::Element;
 
-use crate::process::Process;
-use crate::stage::{JULIET, Stage};
+use crate::process::ChildProcess;
+use crate::fixture::{JULIET, InteropFixture};
 
 /// Starts Profanity with romeo's account, trusting an authority.
-fn profanity(stage: &Stage, authority: &Path) -> Process {
-    let home = stage.home.path();
+fn profanity(fixture: &InteropFixture, authority: &Path) -> ChildProcess {
+    let home = fixture.home.path();
     let folders = ["config", "data"].map(|name| home.join(name).join("profanity"));
     for folder in &folders {
         fs::create_dir_all(folder).unwrap();
     }
     let [config, data] = folders;
-    let server = stage.server.c2s;
+    let server = fixture.server.c2s;
     fs::write(config.join("profrc"), "[ui]\nsplash=false\n").unwrap();
     let account = format!(
         "[romeo]\nenabled=true\njid=romeo@localhost\nresource=profanity\npassword={}\n\
@@ -32,7 +32,7 @@ fn profanity(stage: &Stage, authority: &Path) -> Process {
     let mut command = Command::new("script");
     command
         .args(["--quiet", "--flush", "--return", "--command"])
-        // Without its terminal it would run on for ever, so it is never left alone for long.
+        // The timeout stops Profanity, which would otherwise run forever after losing its terminal.
         .arg("stty columns 200 rows 50; exec timeout --foreground 300 profanity")
         .arg("/dev/null")
         .env("TERM", "xterm")
@@ -42,18 +42,18 @@ fn profanity(stage: &Stage, authority: &Path) -> Process {
         .env("XDG_DATA_HOME", home.join("data"))
         .env("SSL_CERT_FILE", authority)
         .env("SSL_CERT_DIR", home);
-    let mut process = Process::start(&mut command);
+    let mut process = ChildProcess::start(&mut command);
     process.until("Welcome to Profanity");
     process
 }
 
 #[tokio::test]
 async fn logs_in_sees_a_contact_and_talks_both_ways() {
-    let stage = Stage::set().await;
-    let mut juliet = stage.server.log_in("juliet", "balcony").await.unwrap();
+    let fixture = InteropFixture::start().await;
+    let mut juliet = fixture.server.log_in("juliet", "balcony").await.unwrap();
     juliet.become_available(0).await.unwrap();
 
-    let mut romeo = profanity(&stage, &stage.authority());
+    let mut romeo = profanity(&fixture, &fixture.authority());
     romeo.write("/connect romeo\r");
     romeo.until("logged in successfully");
 
@@ -82,14 +82,14 @@ async fn logs_in_sees_a_contact_and_talks_both_ways() {
         .unwrap();
     romeo.until("What man art thou?");
 
-    // It was asked what it can do, and that is what it announced.
+    // The server queried its capabilities, and they match the advertised hash.
     let verified = "rookery_capabilities_answers_total{outcome=\"verified\"}";
-    stage.server.until_metric(verified, 1.0).await.unwrap();
+    fixture.server.until_metric(verified, 1.0).await.unwrap();
 
     romeo.write("/quit\r");
     let (status, output) = romeo.end();
     assert!(status.success(), "{output}");
-    stage
+    fixture
         .server
         .until_metric("rookery_sessions", 1.0)
         .await
@@ -98,16 +98,16 @@ async fn logs_in_sees_a_contact_and_talks_both_ways() {
 
 #[tokio::test]
 async fn sends_a_file_to_a_friend_xep_0363() {
-    let stage = Stage::set().await;
-    let mut juliet = stage.server.log_in("juliet", "balcony").await.unwrap();
+    let fixture = InteropFixture::start().await;
+    let mut juliet = fixture.server.log_in("juliet", "balcony").await.unwrap();
     juliet.become_available(0).await.unwrap();
-    let path = stage.home.path().join("letter.txt");
+    let path = fixture.home.path().join("letter.txt");
     fs::write(&path, "With love's light wings").unwrap();
 
-    let mut romeo = profanity(&stage, &stage.authority());
+    let mut romeo = profanity(&fixture, &fixture.authority());
     romeo.write("/connect romeo\r");
     romeo.until("logged in successfully");
-    // It can send files once it knows what the server has. It has asked, and these answers come behind its own.
+    // Uploads need service discovery to finish. These responses arrive after those to its automatic queries.
     romeo.write("/disco items\r");
     romeo.until("pubsub.localhost");
     romeo.write("/disco info localhost\r");
@@ -122,7 +122,7 @@ async fn sends_a_file_to_a_friend_xep_0363() {
         .find("/upload/")
         .unwrap_or_else(|| panic!("{message:?}"));
     let path = url.get(from..).unwrap();
-    let got = http::request(stage.server.http, ("GET", path), "", b"").await;
+    let got = http::request(fixture.server.http, ("GET", path), "", b"").await;
     assert_eq!(got.unwrap().text(), "With love's light wings");
     romeo.write("/quit\r");
     romeo.end();
@@ -130,14 +130,14 @@ async fn sends_a_file_to_a_friend_xep_0363() {
 
 #[tokio::test]
 async fn refuses_a_server_whose_authority_it_does_not_trust() {
-    let stage = Stage::set().await;
-    let mut romeo = profanity(&stage, &stage.other_authority());
+    let fixture = InteropFixture::start().await;
+    let mut romeo = profanity(&fixture, &fixture.other_authority());
     romeo.write("/connect romeo\r");
     romeo.until("TLS certificate verification failed");
     romeo.write("/tls deny\r");
     romeo.until("Login failed");
     assert_eq!(
-        stage.server.metric("rookery_users_online").await.unwrap(),
+        fixture.server.metric("rookery_users_online").await.unwrap(),
         Some(0.0)
     );
     romeo.write("/quit\r");

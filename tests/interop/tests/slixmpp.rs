@@ -1,15 +1,15 @@
-//! slixmpp, a library for Python. The scenes are in the folder `clients`, one process for each.
+//! Tests with the Python library slixmpp. Each scenario in the `clients` directory runs as one process.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use rookery_testkit::Server;
 
-use crate::process::Process;
-use crate::stage::{SECRET, Stage};
+use crate::process::ChildProcess;
+use crate::fixture::{SECRET, InteropFixture};
 
-/// A scene of a script.
-pub(crate) fn scene(stage: &Stage, script: &str, scene: &str) -> Command {
+/// Builds the command that runs one scenario of a script.
+pub(crate) fn scene(fixture: &InteropFixture, script: &str, scene: &str) -> Command {
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut command = Command::new(python(manifest));
     command
@@ -17,25 +17,25 @@ pub(crate) fn scene(stage: &Stage, script: &str, scene: &str) -> Command {
         .arg(scene)
         .env("PYTHONDONTWRITEBYTECODE", "1")
         .env("TEST_PASSWORD", Server::PASSWORD)
-        .env("TEST_C2S", stage.server.c2s.to_string())
-        .env("TEST_C2S_TLS", stage.server.c2s_tls.to_string())
-        .env("TEST_COMPONENT", stage.component.to_string())
+        .env("TEST_C2S", fixture.server.c2s.to_string())
+        .env("TEST_C2S_TLS", fixture.server.c2s_tls.to_string())
+        .env("TEST_COMPONENT", fixture.component.to_string())
         .env("TEST_SECRET", SECRET)
-        .env("TEST_CA", stage.authority())
-        .env("TEST_OTHER_CA", stage.other_authority());
+        .env("TEST_CA", fixture.authority())
+        .env("TEST_OTHER_CA", fixture.other_authority());
     command
 }
 
-/// Plays a scene of a script, on a server of its own, which is still there.
-async fn play(script: &str, name: &str) -> Stage {
-    let stage = Stage::set().await;
-    let (status, output) = Process::start(&mut scene(&stage, script, name)).end();
-    assert!(status.success(), "{output}\n{}", stage.server.log());
+/// Runs a scenario against a new server, and returns the server for further checks.
+async fn play(script: &str, name: &str) -> InteropFixture {
+    let fixture = InteropFixture::start().await;
+    let (status, output) = ChildProcess::start(&mut scene(&fixture, script, name)).end();
+    assert!(status.success(), "{output}\n{}", fixture.server.log());
     assert!(output.contains("all went well"), "{output}");
-    stage
+    fixture
 }
 
-/// The interpreter of the environment that `.ci/setup test` makes, with slixmpp in it.
+/// The Python interpreter of the virtual environment in which `.ci/setup test` installs slixmpp.
 fn python(manifest: &Path) -> PathBuf {
     let python = manifest.join("../../target/venv/bin/python");
     assert!(
@@ -107,10 +107,10 @@ async fn hears_later_what_was_said_while_it_was_away() {
 
 #[tokio::test]
 async fn is_told_what_the_server_and_others_are_and_can_do() {
-    let stage = play("questions.py", "scene").await;
-    // And tells the server the same, which is what it had announced.
+    let fixture = play("questions.py", "scene").await;
+    // Its own disco#info response matches the capability hash that it advertised.
     let verified = "rookery_capabilities_answers_total{outcome=\"verified\"}";
-    stage.server.until_metric(verified, 1.0).await.unwrap();
+    fixture.server.until_metric(verified, 1.0).await.unwrap();
 }
 
 #[tokio::test]
@@ -150,16 +150,16 @@ async fn takes_by_itself_what_was_said_while_it_was_away() {
 
 #[tokio::test]
 async fn serves_a_domain_as_a_component() {
-    let stage = play("component.py", "talks").await;
+    let fixture = play("component.py", "talks").await;
     let in_and_out = "rookery_component_attempts_total{outcome=\"accepted\"}";
-    stage.server.until_metric(in_and_out, 1.0).await.unwrap();
+    fixture.server.until_metric(in_and_out, 1.0).await.unwrap();
 }
 
 #[tokio::test]
 async fn is_no_component_with_a_wrong_secret() {
-    let stage = play("component.py", "is_refused").await;
+    let fixture = play("component.py", "is_refused").await;
     let refused = "rookery_component_attempts_total{outcome=\"not_authorized\"}";
-    stage.server.until_metric(refused, 1.0).await.unwrap();
+    fixture.server.until_metric(refused, 1.0).await.unwrap();
 }
 
 #[tokio::test]
@@ -174,8 +174,8 @@ async fn calls_devices_of_people_who_are_away() {
 
 #[tokio::test]
 async fn takes_its_stream_up_again_and_has_everything_once_and_in_order() {
-    let stage = play("resumption.py", "lost_connection").await;
-    stage.a_stream_was_resumed().await;
+    let fixture = play("resumption.py", "lost_connection").await;
+    fixture.await_resumption().await;
 }
 
 #[tokio::test]

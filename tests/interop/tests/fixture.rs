@@ -1,4 +1,4 @@
-//! A server with two people, and the two authorities that a client may trust.
+//! Test fixture: a server with two accounts, its CA, and an unrelated CA.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,21 +12,21 @@ pub(crate) const JULIET: &str = "juliet@localhost";
 /// The secret of the component.
 pub(crate) const SECRET: &str = "what-is-in-a-name";
 
-/// A running server, and folders for its clients.
-pub(crate) struct Stage {
+/// A running server and a home directory for its clients.
+pub(crate) struct InteropFixture {
     pub(crate) server: Server,
-    /// Where a client keeps what it keeps.
+    /// The directory for a client's configuration and data.
     pub(crate) home: TempDir,
-    /// Where components connect; `echo.localhost` is one.
+    /// The address of the component listener, which accepts `echo.localhost`.
     pub(crate) component: SocketAddr,
-    /// Where clients connect that speak HTTP with TLS, if they can.
+    /// The address of the HTTPS listener, if enabled.
     pub(crate) https: Option<SocketAddr>,
 }
 
-// === impl Stage ===
+// === impl InteropFixture ===
 
-impl Stage {
-    pub(crate) async fn set() -> Self {
+impl InteropFixture {
+    pub(crate) async fn start() -> Self {
         Self::with_https(None).await
     }
 
@@ -54,8 +54,8 @@ impl Stage {
         }
     }
 
-    /// Waits until the server says so. On several nodes, its client came back to another one.
-    pub(crate) async fn a_stream_was_resumed(&self) {
+    /// Waits until the metrics show one resumption. In a cluster, it must have happened on another node.
+    pub(crate) async fn await_resumption(&self) {
         let origin = if rookery_testkit::nodes() > 1 {
             "other_node"
         } else {
@@ -70,7 +70,7 @@ impl Stage {
         self.server.data().join("tls/ca.pem")
     }
 
-    /// An authority that did not.
+    /// Creates a CA that did not sign the server's certificate, and returns its path.
     pub(crate) fn other_authority(&self) -> PathBuf {
         let path = self.home.path().join("other.pem");
         let other = Authority::new("Somebody else").unwrap();
