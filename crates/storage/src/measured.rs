@@ -329,9 +329,9 @@ mod tests {
     use crate::message_log::MemoryLog;
 
     rookery_telemetry::label! {
-        /// The adapter.
+        /// The store backend.
         enum Backend("backend") {
-            /// The only one.
+            /// The in-memory backend.
             Memory = "memory",
         }
     }

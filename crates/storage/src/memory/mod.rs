@@ -402,7 +402,7 @@ fn size(data: &Records) -> u64 {
 mod tests {
     use super::*;
     use crate::message_log::MemoryLog;
-    use crate::suite::backup::Parts;
+    use crate::suite::backup::BackupPorts;
 
     crate::store_suite!(async || Box::new(MemoryStore::new()));
     crate::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
@@ -411,28 +411,28 @@ mod tests {
         an_announcement_holds_until_it_is_replaced_or_expires
     }
 
-    /// A store with its logs.
+    /// An in-memory store and its message log.
     #[derive(Default)]
-    struct Both(MemoryStore, MemoryLog);
+    struct StoreWithLog(MemoryStore, MemoryLog);
 
-    impl Both {
-        fn parts(&self) -> Parts<'_> {
-            Parts {
+    impl StoreWithLog {
+        fn ports(&self) -> BackupPorts<'_> {
+            BackupPorts {
                 store: &self.0,
                 log: &self.1,
-                from: (&self.0, &self.1),
-                into: (&self.0, &self.1),
+                export: (&self.0, &self.1),
+                import: (&self.0, &self.1),
             }
         }
     }
 
-    crate::backup_suite!(async || Both::default());
+    crate::backup_suite!(async || StoreWithLog::default());
 
     #[tokio::test]
     async fn a_store_told_to_fail_fails_until_told_otherwise() {
         let store = MemoryStore::new();
         let account = BareJid::parse("romeo@montague.example").unwrap();
-        let failure = StoreError::Unavailable("the test says so".to_owned());
+        let failure = StoreError::Unavailable("injected failure".to_owned());
         store.fail(Some(failure.clone()));
         assert_eq!(store.account_exists(&account).await, Err(failure));
         store.fail(None);

@@ -1,4 +1,4 @@
-//! Records keep their bytes: what one version of the server wrote, the next one reads.
+//! Tests that the record encoding is stable, so that newer servers can read the records of older ones.
 
 use proptest::prelude::*;
 use prost::Message;
@@ -60,7 +60,7 @@ fn client() -> Client {
     }
 }
 
-/// What must be read for ever: never change these, add to them.
+/// These records must stay readable for ever. Add new ones, but never change these.
 #[test]
 fn golden_bytes_are_written_and_read() {
     let credentials_record = b"\x08\x01\x12\x39\

@@ -7,7 +7,7 @@ use crate::error::StoreError;
 use crate::roster::{Roster, RosterUpdate, RosterWrite, Tombstone};
 use crate::{Fence, Store};
 
-/// An account that was created exists and has its credentials; one that was not does not.
+/// An account exists and has credentials only after it has been created.
 pub async fn a_new_account_has_its_credentials(store: &impl Store) -> Result<(), StoreError> {
     let romeo = jid("romeo@montague.example");
     assert!(!store.account_exists(&romeo).await?);
@@ -78,7 +78,7 @@ pub async fn credentials_are_not_replaced_once_they_are_others(
     Ok(())
 }
 
-/// A deleted account is not there any more, and cannot be deleted twice.
+/// A deleted account no longer exists and cannot be deleted twice.
 pub async fn a_deleted_account_is_gone(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     assert!(store.delete_account(&romeo).await?);
@@ -88,7 +88,7 @@ pub async fn a_deleted_account_is_gone(store: &impl Store) -> Result<(), StoreEr
     Ok(())
 }
 
-/// Nothing of a deleted account comes back when one by its name is created.
+/// A new account inherits no data from a deleted account of the same name.
 pub async fn a_deleted_account_leaves_nothing(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;

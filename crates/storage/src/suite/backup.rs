@@ -18,28 +18,28 @@ use crate::roster::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombsto
 use crate::suite::{AppendDrafts as _, Draft};
 use crate::{Fence, Store};
 
-/// When the first message of each rule is received.
+/// Receive time of the first message in each test case.
 const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// A store with its backup traits.
+/// References to one store, through its normal traits and its backup traits.
 #[derive(Clone, Copy)]
-pub struct Parts<'a> {
-    /// Accounts, as the server sees them.
+pub struct BackupPorts<'a> {
+    /// The account store that the server uses.
     pub store: &'a dyn Store,
-    /// Logs, as the server sees them.
+    /// The message log that the server uses.
     pub log: &'a dyn MessageLog,
     /// The export traits.
-    pub from: (&'a dyn ExportAccounts, &'a dyn ExportLogs),
+    pub export: (&'a dyn ExportAccounts, &'a dyn ExportLogs),
     /// The import traits.
-    pub into: (&'a dyn ImportAccounts, &'a dyn ImportLogs),
+    pub import: (&'a dyn ImportAccounts, &'a dyn ImportLogs),
 }
 
-/// Makes one `#[tokio::test]` for each rule of backups.
+/// Generates one `#[tokio::test]` for each backup test case.
 ///
-/// The argument is an async closure that makes an empty store: something with a method `parts` that gives its
-/// [`Parts`].
+/// The argument is an async closure that creates an empty store. Its result must have a method `ports` that
+/// returns [`BackupPorts`].
 #[macro_export]
 macro_rules! backup_suite {
     ($make:expr) => {
@@ -57,7 +57,7 @@ macro_rules! backup_suite {
         #[tokio::test]
         async fn $rule() {
             let (from, into) = (($make)().await, ($make)().await);
-            $crate::suite::backup::$rule(from.parts(), into.parts()).await.unwrap();
+            $crate::suite::backup::$rule(from.ports(), into.ports()).await.unwrap();
         }
     )+};
 }
@@ -92,12 +92,12 @@ async fn add(log: &dyn MessageLog, message: Draft) -> Result<RowId, StoreError> 
 }
 
 /// Exports all of Romeo's log.
-async fn read_log(parts: Parts<'_>) -> Result<Vec<RowCopy>, StoreError> {
-    parts.from.1.log_end(&romeo()).await?;
+async fn read_log(ports: BackupPorts<'_>) -> Result<Vec<RowCopy>, StoreError> {
+    ports.export.1.log_end(&romeo()).await?;
     let mut rows: Vec<RowCopy> = Vec::new();
     loop {
         let after = rows.last().map(|copy| copy.row.id);
-        let part = parts.from.1.log_part(&romeo(), after).await?;
+        let part = ports.export.1.log_part(&romeo(), after).await?;
         assert_eq!(part.damaged, [], "nothing is damaged");
         if part.rows.is_empty() {
             return Ok(rows);
@@ -106,21 +106,21 @@ async fn read_log(parts: Parts<'_>) -> Result<Vec<RowCopy>, StoreError> {
     }
 }
 
-/// Puts Romeo's log into another store, part by part.
-async fn copy_log(from: Parts<'_>, into: Parts<'_>) -> Result<(), StoreError> {
-    let end = from.from.1.log_end(&romeo()).await?;
+/// Copies Romeo's log into another store, part by part.
+async fn copy_log(from: BackupPorts<'_>, into: BackupPorts<'_>) -> Result<(), StoreError> {
+    let end = from.export.1.log_end(&romeo()).await?;
     let mut after = None;
     loop {
-        let part: LogPart = from.from.1.log_part(&romeo(), after).await?;
+        let part: LogPart = from.export.1.log_part(&romeo(), after).await?;
         let Some(last) = part.last() else { break };
         after = Some(last);
-        into.into.1.put_rows(&romeo(), part.rows, None).await?;
+        into.import.1.put_rows(&romeo(), part.rows, None).await?;
     }
-    into.into.1.put_rows(&romeo(), Vec::new(), end).await
+    into.import.1.put_rows(&romeo(), Vec::new(), end).await
 }
 
 /// Creates an account with every kind of data.
-async fn furnish(store: &dyn Store) -> Result<(), StoreError> {
+async fn populate_account(store: &dyn Store) -> Result<(), StoreError> {
     store
         .create_accounts(vec![(romeo(), credentials(3))])
         .await?;
@@ -176,20 +176,20 @@ async fn furnish(store: &dyn Store) -> Result<(), StoreError> {
     Ok(())
 }
 
-async fn read_account(parts: Parts<'_>) -> Result<AccountCopy, StoreError> {
-    let copy = parts.from.0.account(&romeo()).await?;
+async fn read_account(ports: BackupPorts<'_>) -> Result<AccountCopy, StoreError> {
+    let copy = ports.export.0.account(&romeo()).await?;
     copy.ok_or_else(|| StoreError::Corrupt("no account".to_owned()))
 }
 
 /// Credentials, roster, records and search terms survive a restore.
 pub async fn an_account_is_put_back_as_it_was(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
-    furnish(from.store).await?;
+    populate_account(from.store).await?;
     let copy = read_account(from).await?;
     assert_eq!((copy.roster.items.len(), copy.data.len()), (2, 3));
-    let put = into.into.0.put_account(copy.clone()).await?;
+    let put = into.import.0.put_account(copy.clone()).await?;
     assert_eq!(put, Created::New);
     assert_eq!(read_account(into).await?, copy);
 
@@ -227,25 +227,25 @@ pub async fn an_account_is_put_back_as_it_was(
 
 /// A restore leaves an existing account unchanged.
 pub async fn an_account_that_exists_is_not_put_back(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
-    assert_eq!(from.from.0.account(&romeo()).await?, None);
-    furnish(from.store).await?;
+    assert_eq!(from.export.0.account(&romeo()).await?, None);
+    populate_account(from.store).await?;
     let copy = read_account(from).await?;
     into.store
         .create_accounts(vec![(romeo(), credentials(9))])
         .await?;
     let before = read_account(into).await?;
-    assert_eq!(into.into.0.put_account(copy).await?, Created::Exists);
+    assert_eq!(into.import.0.put_account(copy).await?, Created::Exists);
     assert_eq!(read_account(into).await?, before);
     Ok(())
 }
 
 /// Ids, timestamps, flags, replaced payloads and search keys survive a restore.
 pub async fn a_log_is_put_back_as_it_was(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
     let routed = || vec!["orchard".to_owned()];
     let mut ids = Vec::new();
@@ -271,7 +271,7 @@ pub async fn a_log_is_put_back_as_it_was(
     assert_eq!(
         rows.len(),
         38,
-        "three had been delivered, and are in no archive"
+        "three rows were delivered and not archived"
     );
     copy_log(from, into).await?;
     assert_eq!(read_log(into).await?, rows);
@@ -308,8 +308,8 @@ pub async fn a_log_is_put_back_as_it_was(
 
 /// A restored log continues above all earlier ids, including removed ones, and any home can open it.
 pub async fn a_log_that_was_put_back_goes_on(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
     let kept = add(from.log, message(0, Purpose::Archive)).await?;
     let last = add(from.log, message(1, Purpose::Delivery(Vec::new()))).await?;
@@ -336,8 +336,8 @@ pub async fn a_log_that_was_put_back_goes_on(
 
 /// Export pages are bounded in bytes, however large the messages are.
 pub async fn logs_are_read_in_parts_of_bounded_size(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
     let size = PAGE_BYTES / 3;
     for mark in 0..8 {
@@ -345,10 +345,10 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
         large.payload = vec![b'x'; size].into();
         add(from.log, large).await?;
     }
-    from.from.1.log_end(&romeo()).await?;
+    from.export.1.log_end(&romeo()).await?;
     let (mut after, mut rows) = (None, 0);
     loop {
-        let part = from.from.1.log_part(&romeo(), after).await?;
+        let part = from.export.1.log_part(&romeo(), after).await?;
         let Some(last) = part.last() else { break };
         assert!(part.rows.len() <= 4, "{} rows at once", part.rows.len());
         rows += part.rows.len();
@@ -362,25 +362,25 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
 
 /// Export lists all accounts page by page, and no host without accounts.
 pub async fn all_hosts_and_accounts_are_found(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
     let names = ["b@b.example", "a@a.example", "c@a.example", "b@a.example"];
     let new = names.map(|name| (jid(name), credentials(1)));
     from.store.create_accounts(new.to_vec()).await?;
-    assert_eq!(from.from.0.hosts().await?, ["a.example", "b.example"]);
-    let first = from.from.0.accounts("a.example", None, 2).await?;
+    assert_eq!(from.export.0.hosts().await?, ["a.example", "b.example"]);
+    let first = from.export.0.accounts("a.example", None, 2).await?;
     assert_eq!(first, [jid("a@a.example"), jid("b@a.example")]);
-    let rest = from.from.0.accounts("a.example", Some("b"), 2).await?;
+    let rest = from.export.0.accounts("a.example", Some("b"), 2).await?;
     assert_eq!(rest, [jid("c@a.example")]);
-    assert_eq!(into.from.0.hosts().await?, [""; 0]);
+    assert_eq!(into.export.0.hosts().await?, [""; 0]);
     Ok(())
 }
 
 /// A room has no keys, and a pubsub service has no localpart either.
 pub async fn entities_without_keys_or_localpart_are_found_and_put_back(
-    from: Parts<'_>,
-    into: Parts<'_>,
+    from: BackupPorts<'_>,
+    into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
     let host = "services.example";
     let entities = [jid(host), jid("team@services.example")];
@@ -388,17 +388,17 @@ pub async fn entities_without_keys_or_localpart_are_found_and_put_back(
         .iter()
         .map(|it| (it.clone(), Credentials::default()));
     from.store.create_accounts(new.collect()).await?;
-    assert_eq!(from.from.0.hosts().await?, [host]);
-    assert_eq!(from.from.0.accounts(host, None, 10).await?, entities);
+    assert_eq!(from.export.0.hosts().await?, [host]);
+    assert_eq!(from.export.0.accounts(host, None, 10).await?, entities);
     assert_eq!(
-        from.from.0.accounts(host, Some(""), 10).await?,
+        from.export.0.accounts(host, Some(""), 10).await?,
         [jid("team@services.example")]
     );
     for entity in &entities {
-        let copy = from.from.0.account(entity).await?;
+        let copy = from.export.0.account(entity).await?;
         let copy = copy.ok_or_else(|| StoreError::Corrupt(format!("{entity} is missing")))?;
-        assert_eq!(into.into.0.put_account(copy.clone()).await?, Created::New);
-        assert_eq!(into.from.0.account(entity).await?, Some(copy));
+        assert_eq!(into.import.0.put_account(copy.clone()).await?, Created::New);
+        assert_eq!(into.export.0.account(entity).await?, Some(copy));
     }
     Ok(())
 }

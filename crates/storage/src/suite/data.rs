@@ -1,4 +1,4 @@
-//! Conformance tests for the records of features.
+//! Conformance tests for the records that features store per account.
 
 use rookery_stanza::BareJid;
 
@@ -20,7 +20,7 @@ fn put(kind: &'static str, name: &str, value: &[u8]) -> DataWrite {
 }
 
 /// A write of a record with these search terms.
-fn put_found(name: &str, terms: &[(&'static str, &str)]) -> DataWrite {
+fn put_with_terms(name: &str, terms: &[(&'static str, &str)]) -> DataWrite {
     let term = |(field, text): &(&'static str, &str)| Term {
         field,
         text: (*text).to_owned(),
@@ -73,7 +73,7 @@ async fn change(
     Ok(())
 }
 
-/// An account is loaded with the records of the kinds that were asked for, in order, every byte of them.
+/// Loading an account returns its records of the requested kinds, sorted and unchanged.
 pub async fn records_come_back_with_the_account(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let all: Vec<u8> = (0..=u8::MAX).collect();
@@ -99,7 +99,7 @@ pub async fn records_come_back_with_the_account(store: &impl Store) -> Result<()
     Ok(())
 }
 
-/// There is one record of a kind and name.
+/// Writing a record replaces the one with the same kind and name.
 pub async fn a_record_takes_the_place_of_the_one_before(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -111,7 +111,7 @@ pub async fn a_record_takes_the_place_of_the_one_before(
     Ok(())
 }
 
-/// Records are read all together or one by one.
+/// Records can be read by kind, or by kind and name.
 pub async fn records_are_read_by_kind_and_name(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
@@ -128,7 +128,7 @@ pub async fn records_are_read_by_kind_and_name(store: &impl Store) -> Result<(),
     Ok(())
 }
 
-/// Without an account nothing is found, and nothing is written.
+/// Records cannot be read or written for a missing account.
 pub async fn there_are_no_records_without_an_account(store: &impl Store) -> Result<(), StoreError> {
     let nobody = jid("nobody@montague.example");
     let written = update(store, &nobody, u64::MAX, vec![put(NOTE, "a", b"1")]).await?;
@@ -199,7 +199,7 @@ pub async fn records_are_apart(store: &impl Store) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// A search finds those of a host that have all terms, in the order of their localparts, up to a limit.
+/// A search returns a host's records that match all terms, sorted by localpart, up to a limit.
 pub async fn records_are_found_by_the_beginnings_of_their_terms(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -211,7 +211,7 @@ pub async fn records_are_found_by_the_beginnings_of_their_terms(
     ];
     for (address, first, last) in people {
         let person = account(store, address).await?;
-        let writes = vec![put_found(first, &[("first", first), ("last", last)])];
+        let writes = vec![put_with_terms(first, &[("first", first), ("last", last)])];
         change(store, &person, writes).await?;
     }
     let hidden = account(store, "hidden@montague.example").await?;
@@ -246,11 +246,11 @@ pub async fn what_is_gone_is_found_no_more(store: &impl Store) -> Result<(), Sto
         Ok::<_, StoreError>(found.await?.len())
     };
     let romeo = account(store, "romeo@montague.example").await?;
-    change(store, &romeo, vec![put_found("a", &[("first", "romeo")])]).await?;
+    change(store, &romeo, vec![put_with_terms("a", &[("first", "romeo")])]).await?;
     assert_eq!(count().await?, 1);
     change(store, &romeo, vec![put(CARD, "a", b"")]).await?;
     assert_eq!(count().await?, 0);
-    change(store, &romeo, vec![put_found("a", &[("first", "romeo")])]).await?;
+    change(store, &romeo, vec![put_with_terms("a", &[("first", "romeo")])]).await?;
     assert!(store.delete_account(&romeo).await?);
     assert_eq!(count().await?, 0);
     let created = vec![(romeo.clone(), credentials(1))];

@@ -1,4 +1,4 @@
-//! Appending for tests that have no home to generate ids.
+//! Helpers that append messages in tests, where no home generates the row ids.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// The row that this writer makes of it.
+    /// Converts the draft into a row with an id from `writer`.
     pub fn into_row(self, writer: &mut LogWriter) -> NewRow {
         let message = NewMessage {
             ingress: self.ingress,
@@ -44,8 +44,7 @@ impl Draft {
 /// Lets a test append to any log.
 #[async_trait]
 pub trait AppendDrafts: MessageLog {
-    /// Appends drafts without reading the log first. One whose id turns out to be too low is sent again with a higher
-    /// one.
+    /// Appends drafts without reading the log first. Retries with a higher id if a draft's id is too low.
     async fn append_drafts(&self, drafts: Vec<Draft>) -> Result<Vec<Appended>, StoreError> {
         let mut writers: BTreeMap<BareJid, LogWriter> = BTreeMap::new();
         let row = |draft: &Draft| {

@@ -1,4 +1,4 @@
-//! The conformance suite for adapters: one function per rule, and a macro that generates the tests.
+//! Conformance suite for store adapters: one function per test case, and a macro that generates the tests.
 
 pub mod accounts;
 pub mod backup;
@@ -18,10 +18,10 @@ use crate::credentials::{Credentials, ScramKeys};
 use crate::error::StoreError;
 use crate::roster::Roster;
 
-/// Makes one `#[tokio::test]` for each rule of the suite.
+/// Generates one `#[tokio::test]` for each account, roster and record test case.
 ///
-/// The argument is an async closure that makes an empty store; what it returns dereferences to a
-/// [`Store`](crate::Store), so that it may also hold what the store needs to live.
+/// The argument is an async closure that creates an empty store. Its result must dereference to a
+/// [`Store`](crate::Store), so it can also own resources such as a temporary directory.
 #[macro_export]
 macro_rules! store_suite {
     ($make:expr) => {
@@ -72,9 +72,9 @@ macro_rules! store_suite {
 }
 
 /// Parses a JID that is known to be valid.
-#[expect(clippy::expect_used, reason = "the suite chooses its addresses itself")]
+#[expect(clippy::expect_used, reason = "the suite's JIDs are valid constants")]
 fn jid(text: &str) -> BareJid {
-    BareJid::parse(text).expect("the suite names valid addresses")
+    BareJid::parse(text).expect("a valid JID")
 }
 
 /// The roster of an account, or `None` when there is no such account.
@@ -83,7 +83,7 @@ async fn roster(store: &impl Store, account: &BareJid) -> Result<Option<Roster>,
     Ok(state.map(|state| state.roster))
 }
 
-/// Credentials that are told apart by `mark`.
+/// Credentials that differ for each `mark`.
 fn credentials(mark: u8) -> Credentials {
     let keys = |length| ScramKeys {
         salt: vec![mark; 16],
@@ -98,7 +98,7 @@ fn credentials(mark: u8) -> Credentials {
     }
 }
 
-/// Creates an account and gives its address.
+/// Creates an account and returns its JID.
 async fn account(store: &impl AccountStore, text: &str) -> Result<BareJid, StoreError> {
     let account = jid(text);
     let created = store

@@ -32,7 +32,7 @@ fn tombstone(contact: &str, removed: u64) -> Tombstone {
     }
 }
 
-/// Makes an update with a floor of zero and gives the roster after it.
+/// Applies an update with a floor of zero and returns the resulting roster.
 async fn update(
     store: &impl Store,
     account: &BareJid,
@@ -52,7 +52,7 @@ async fn update(
     Ok(roster(store, account).await?.unwrap_or_default())
 }
 
-/// Without an account nothing is found, and nothing is written.
+/// A roster cannot be read or written for a missing account.
 pub async fn there_is_no_roster_without_an_account(store: &impl Store) -> Result<(), StoreError> {
     let nobody = jid("nobody@montague.example");
     let writes = vec![put("juliet@capulet.example", 1)];
@@ -69,7 +69,7 @@ pub async fn there_is_no_roster_without_an_account(store: &impl Store) -> Result
     Ok(())
 }
 
-/// An account starts with a roster that is empty.
+/// A new account has an empty roster.
 pub async fn a_new_account_has_an_empty_roster(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     assert_eq!(roster(store, &romeo).await?, Some(Roster::default()));
@@ -80,7 +80,7 @@ pub async fn a_new_account_has_an_empty_roster(store: &impl Store) -> Result<(),
     Ok(())
 }
 
-/// An item comes back as it was put, whatever its state.
+/// An item is read back unchanged in every subscription state.
 pub async fn every_field_of_an_item_survives(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let states = [
@@ -119,7 +119,7 @@ pub async fn every_field_of_an_item_survives(store: &impl Store) -> Result<(), S
     Ok(())
 }
 
-/// Putting an item for a JID that has one replaces it.
+/// Writing an item replaces the existing item for that JID.
 pub async fn an_item_takes_the_place_of_the_one_before(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -168,7 +168,7 @@ pub async fn a_forgotten_item_leaves_no_tombstone(store: &impl Store) -> Result<
     Ok(())
 }
 
-/// Putting an item takes the tombstone of its JID away.
+/// Writing an item removes the tombstone of its JID.
 pub async fn a_contact_that_comes_back_takes_its_tombstone_away(
     store: &impl Store,
 ) -> Result<(), StoreError> {
@@ -213,7 +213,7 @@ pub async fn tombstones_below_the_floor_are_dropped(store: &impl Store) -> Resul
     Ok(())
 }
 
-/// The last write for a JID decides.
+/// The last write for a JID wins.
 pub async fn writes_of_one_update_are_made_in_order(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes = vec![
@@ -230,7 +230,7 @@ pub async fn writes_of_one_update_are_made_in_order(store: &impl Store) -> Resul
     Ok(())
 }
 
-/// A large roster comes back whole, and sorted.
+/// A large roster is read back complete and sorted.
 pub async fn items_are_in_the_order_of_their_jids(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let writes: Vec<RosterWrite> = (0..500)

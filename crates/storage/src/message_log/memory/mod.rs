@@ -378,7 +378,7 @@ mod tests {
     async fn logs_told_to_fail_fail_until_told_otherwise() {
         let log = MemoryLog::new();
         let account = BareJid::parse("romeo@montague.example").unwrap();
-        let failure = StoreError::Unavailable("the test says so".to_owned());
+        let failure = StoreError::Unavailable("injected failure".to_owned());
         log.fail(Some(failure.clone()));
         assert_eq!(log.span(&account).await, Err(failure));
         log.fail(None);

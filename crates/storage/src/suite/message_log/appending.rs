@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::{
-    HOUR, START, add, all_owed, archive, fill, jid, juliet, kept, message, open, owed, page, romeo,
+    HOUR, START, add, all_owed, archive, fill, jid, juliet, with_purpose, message, open, owed, page, romeo,
     row,
 };
 use crate::error::StoreError;
@@ -13,14 +13,14 @@ use crate::message_log::{
 };
 use crate::suite::{AppendDrafts as _, Draft};
 
-/// Every field and every byte comes back.
+/// Every field and every payload byte is read back unchanged.
 pub async fn rows_come_back_as_they_were_appended(log: &impl MessageLog) -> Result<(), StoreError> {
     let all: Vec<u8> = (0..=u8::MAX).cycle().take(300_000).collect();
     let routed = vec!["balcony".to_owned(), "ċhamber".to_owned()];
     let mut expected = Vec::new();
     for (mark, bytes) in (0..).zip([Vec::new(), vec![0], all]) {
         for (nth, purpose) in (0..).zip([Purpose::Archive, Purpose::Both(routed.clone())]) {
-            let mut message = kept(message(2 * mark + nth), &purpose);
+            let mut message = with_purpose(message(2 * mark + nth), &purpose);
             message.payload = Bytes::from(bytes.clone());
             message.ingress.session = u64::MAX;
             let id = add(log, message.clone()).await?;
@@ -35,7 +35,7 @@ pub async fn rows_come_back_as_they_were_appended(log: &impl MessageLog) -> Resu
     Ok(())
 }
 
-/// An id is greater than the last one of its log under any clock.
+/// Ids increase within a log even if the clock goes back.
 pub async fn ids_rise_under_a_clock_that_goes_back(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -82,7 +82,7 @@ pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
 pub async fn an_ingress_id_is_remembered_although_its_row_is_kept_no_more(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let message = kept(message(0), &owed());
+    let message = with_purpose(message(0), &owed());
     let id = add(log, message.clone()).await?;
     log.confirm(&romeo(), vec![id]).await?;
     let now = START + HOUR - 1000;
@@ -93,7 +93,7 @@ pub async fn an_ingress_id_is_remembered_although_its_row_is_kept_no_more(
     Ok(())
 }
 
-/// After an hour it is a new message.
+/// After an hour, a reused ingress id counts as a new message.
 pub async fn an_ingress_id_is_forgotten_after_an_hour(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
@@ -187,12 +187,12 @@ pub async fn appends_of_another_epoch_are_refused(log: &impl MessageLog) -> Resu
     Ok(())
 }
 
-/// Epochs only rise.
+/// The epoch of a log never decreases.
 pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<(), StoreError> {
     let home = Opened::Home(Tail::default());
     assert_eq!(open(log, 5).await?, home);
     assert_eq!(open(log, 4).await?, Opened::Fenced { epoch: 5 });
-    assert_eq!(open(log, 5).await?, home, "the same home may ask again");
+    assert_eq!(open(log, 5).await?, home, "the same home may reopen");
     assert_eq!(open(log, u64::MAX >> 1).await?, home);
     Ok(())
 }
@@ -203,7 +203,7 @@ pub async fn a_new_home_is_told_the_end_of_the_log(
 ) -> Result<(), StoreError> {
     let mut last = None;
     for mark in 0..4 {
-        last = Some(add(log, kept(message(mark), &owed())).await?);
+        last = Some(add(log, with_purpose(message(mark), &owed())).await?);
     }
     assert_eq!(open(log, 1).await?, Opened::Home(Tail { last, owed: 4 }));
     log.confirm(&romeo(), last.into_iter().collect()).await?;
@@ -218,8 +218,8 @@ pub async fn the_end_of_a_log_is_told_to_whoever_asks(
     assert_eq!(log.tail(&romeo()).await?, Tail::default());
     assert_eq!(log.logs("montague.example", None, 10).await?, []);
     add(log, message(0)).await?;
-    let first = add(log, kept(message(1), &owed())).await?;
-    let last = add(log, kept(message(2), &owed())).await?;
+    let first = add(log, with_purpose(message(1), &owed())).await?;
+    let last = add(log, with_purpose(message(2), &owed())).await?;
     let tail = |owed| Tail {
         last: Some(last),
         owed,
@@ -240,7 +240,7 @@ pub async fn the_end_of_a_log_is_told_to_whoever_asks(
 /// A duplicate's purpose is ignored.
 pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), StoreError> {
     let first = add(log, message(1)).await?;
-    let answer = log.append_drafts(vec![kept(message(1), &owed())]).await?;
+    let answer = log.append_drafts(vec![with_purpose(message(1), &owed())]).await?;
     assert_eq!(answer, [Appended::Repeat(first)]);
     assert_eq!(all_owed(log).await?, []);
     Ok(())

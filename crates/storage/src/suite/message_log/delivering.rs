@@ -1,6 +1,6 @@
 //! Conformance tests for owed (undelivered) rows.
 
-use super::{add, all_owed, archive, exchanged, fill, ids, kept, message, owed, romeo, row};
+use super::{add, all_owed, archive, with_correspondent, fill, ids, with_purpose, message, owed, romeo, row};
 use crate::error::StoreError;
 use crate::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
 
@@ -11,7 +11,7 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
     let mut expected = Vec::new();
     for mark in 0..5 {
         let routed = Purpose::Both(vec![format!("resource {mark}")]);
-        let waiting = kept(message(2 * mark), &routed);
+        let waiting = with_purpose(message(2 * mark), &routed);
         let id = add(log, waiting.clone()).await?;
         expected.extend(row(&waiting, id));
         add(log, message(2 * mark + 1)).await?;
@@ -34,7 +34,7 @@ pub async fn a_page_of_what_is_owed_with_room_left_is_the_last(
 ) -> Result<(), StoreError> {
     let mut all = Vec::new();
     for mark in 0..20 {
-        let mut large = kept(message(mark), &owed());
+        let mut large = with_purpose(message(mark), &owed());
         large.payload = vec![b'x'; PAGE_BYTES / 16 - 1].into();
         all.push(add(log, large).await?);
     }
@@ -52,7 +52,7 @@ pub async fn a_page_of_what_is_owed_with_room_left_is_the_last(
 pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), StoreError> {
     let mut waiting: Vec<RowId> = Vec::new();
     for mark in 0..10 {
-        waiting.push(add(log, kept(message(mark), &owed())).await?);
+        waiting.push(add(log, with_purpose(message(mark), &owed())).await?);
     }
     for confirmed in [vec![7], vec![0, 1], vec![], vec![5, 2, 7]] {
         let rows = confirmed
@@ -71,18 +71,18 @@ pub async fn confirming_takes_nothing_from_the_archive(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let purpose = Purpose::Both(vec!["orchard".to_owned()]);
-    let id = add(log, kept(message(0), &purpose)).await?;
+    let id = add(log, with_purpose(message(0), &purpose)).await?;
     log.confirm(&romeo(), vec![id]).await?;
     assert_eq!(log.rows(&romeo(), vec![id]).await?, [row(&message(0), id)]);
     assert_eq!(all_owed(log).await?, []);
     Ok(())
 }
 
-/// With archiving off, a row is owed and nothing else.
+/// With archiving off, an owed row does not appear in the archive.
 pub async fn a_row_that_is_only_owed_is_not_in_the_archive(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let id = add(log, kept(message(0), &owed())).await?;
+    let id = add(log, with_purpose(message(0), &owed())).await?;
     let archived = fill_after(log).await?;
     assert_eq!(archive(log).await?, archived);
     assert_eq!(all_owed(log).await?, [id]);
@@ -103,10 +103,10 @@ async fn fill_after(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
 /// The size of the owed rows is available, so that a quota can be enforced.
 pub async fn what_is_owed_has_a_size(log: &impl MessageLog) -> Result<(), StoreError> {
     assert_eq!(log.owed_bytes(&romeo()).await?, 0);
-    let mut large = kept(message(0), &owed());
+    let mut large = with_purpose(message(0), &owed());
     large.payload = vec![b'x'; 100_000].into();
     let first = add(log, large).await?;
-    add(log, kept(message(1), &Purpose::Both(Vec::new()))).await?;
+    add(log, with_purpose(message(1), &Purpose::Both(Vec::new()))).await?;
     add(log, message(2)).await?;
     let both = log.owed_bytes(&romeo()).await?;
     assert!((100_000..101_000).contains(&both), "{both}");
@@ -122,7 +122,7 @@ pub async fn owed_rows_are_listed_without_their_payloads(
 ) -> Result<(), StoreError> {
     add(log, message(9)).await?;
     for (mark, with) in (0..).zip(["juliet@capulet.example/balcony", "nurse@capulet.example"]) {
-        add(log, exchanged(kept(message(mark), &owed()), with)).await?;
+        add(log, with_correspondent(with_purpose(message(mark), &owed()), with)).await?;
     }
     let rows = log.read_owed(&romeo(), None, 10).await?;
     let headers: Vec<_> = rows.into_iter().map(Row::into_header).collect();
@@ -142,8 +142,8 @@ pub async fn owed_rows_are_listed_without_their_payloads(
 /// Owed rows are found by id, whether or not they are archived (XEP-0013 §2.4).
 pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), StoreError> {
     let (waiting, both) = (
-        kept(message(0), &owed()),
-        kept(message(1), &Purpose::Both(Vec::new())),
+        with_purpose(message(0), &owed()),
+        with_purpose(message(1), &Purpose::Both(Vec::new())),
     );
     let first = add(log, waiting.clone()).await?;
     let second = add(log, both.clone()).await?;
@@ -164,7 +164,7 @@ pub async fn confirmations_of_other_ids_change_nothing(
     let nobody = RowId::next(None, 0, 0);
     log.confirm(&romeo(), vec![nobody]).await?;
     let archived = fill(log, 3).await?;
-    let waiting = add(log, kept(message(3), &owed())).await?;
+    let waiting = add(log, with_purpose(message(3), &owed())).await?;
     let guessed = RowId::from_halves(waiting.order(), !waiting.salt());
     let mut confirmed = archived.clone();
     confirmed.extend([nobody, guessed]);

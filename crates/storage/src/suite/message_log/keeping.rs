@@ -1,7 +1,7 @@
 //! Conformance tests for replacement, retention and erasure.
 
 use super::{
-    HOUR, START, add, all_owed, archive, fill, juliet, kept, message, open, owed, romeo, row,
+    HOUR, START, add, all_owed, archive, fill, juliet, with_purpose, message, open, owed, romeo, row,
 };
 use crate::error::StoreError;
 use crate::message_log::{
@@ -9,11 +9,11 @@ use crate::message_log::{
 };
 use crate::suite::{AppendDrafts as _, Draft};
 
-/// A retracted message (XEP-0424 §5): everything but the payload stays, and other logs keep theirs.
+/// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
 pub async fn a_tombstone_takes_the_place_of_a_payload(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    let mut original = kept(message(0), &Purpose::Both(vec!["orchard".to_owned()]));
+    let mut original = with_purpose(message(0), &Purpose::Both(vec!["orchard".to_owned()]));
     let juliets = Draft {
         account: juliet(),
         ..message(0)
@@ -30,7 +30,7 @@ pub async fn a_tombstone_takes_the_place_of_a_payload(
 
     let nobody = RowId::next(None, 0, 0);
     assert!(!log.replace(&romeo(), nobody, "no row".into()).await?);
-    let waiting = add(log, kept(message(1), &owed())).await?;
+    let waiting = add(log, with_purpose(message(1), &owed())).await?;
     assert!(log.replace(&romeo(), waiting, "owed".into()).await?);
     log.confirm(&romeo(), vec![waiting]).await?;
     assert!(!log.replace(&romeo(), waiting, "not kept".into()).await?);
@@ -60,7 +60,7 @@ pub async fn rows_leave_the_archive_by_age(log: &impl MessageLog) -> Result<(), 
 /// Above the row limit, the oldest rows leave the archive.
 pub async fn rows_leave_the_archive_by_number(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
-    add(log, kept(message(6), &owed())).await?;
+    add(log, with_purpose(message(6), &owed())).await?;
     let retention = Retention {
         rows: 2,
         ..Retention::forever(START)
@@ -82,7 +82,7 @@ pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let both = Purpose::Both(vec!["orchard".to_owned()]);
-    let id = add(log, kept(message(0), &both)).await?;
+    let id = add(log, with_purpose(message(0), &both)).await?;
     let retention = Retention {
         age: HOUR,
         rows: 0,
@@ -94,7 +94,7 @@ pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, expected);
     assert_eq!(archive(log).await?, []);
-    let still = kept(message(0), &Purpose::Delivery(vec!["orchard".to_owned()]));
+    let still = with_purpose(message(0), &Purpose::Delivery(vec!["orchard".to_owned()]));
     let read = log.read_owed(&romeo(), None, 10).await?;
     assert_eq!(read.first(), row(&still, id).as_ref());
     Ok(())
@@ -104,9 +104,9 @@ pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
 pub async fn an_owed_row_is_given_up_only_by_count(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
-    add(log, kept(message(0), &owed())).await?;
-    let both = add(log, kept(message(1), &Purpose::Both(Vec::new()))).await?;
-    let young = add(log, kept(message(10), &owed())).await?;
+    add(log, with_purpose(message(0), &owed())).await?;
+    let both = add(log, with_purpose(message(1), &Purpose::Both(Vec::new()))).await?;
+    let young = add(log, with_purpose(message(10), &owed())).await?;
     let retention = Retention {
         owed: HOUR,
         ..Retention::forever(START + 5 + HOUR)
@@ -127,7 +127,7 @@ pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let both = Purpose::Both(Vec::new());
-    add(log, kept(message(0), &both)).await?;
+    add(log, with_purpose(message(0), &both)).await?;
     let mut retention = Retention {
         owed: HOUR,
         ..Retention::forever(START + 2 * HOUR)
@@ -144,7 +144,7 @@ pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
         ..nothing
     };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, removed);
-    add(log, kept(message(1), &both)).await?;
+    add(log, with_purpose(message(1), &both)).await?;
     let lost = Trimmed { lost: 1, ..removed };
     assert_eq!(log.trim(&romeo(), retention, 100).await?, lost);
     Ok(())
@@ -170,7 +170,7 @@ pub async fn retention_goes_in_steps(log: &impl MessageLog) -> Result<(), StoreE
     Ok(())
 }
 
-/// An id is never minted twice, also when the log is empty and the clock goes back.
+/// An id is never reused, even if the log is empty and the clock goes back.
 pub async fn ids_rise_although_all_rows_are_gone(log: &impl MessageLog) -> Result<(), StoreError> {
     let last = fill(log, 3).await?.last().copied();
     let retention = Retention {
@@ -188,7 +188,7 @@ pub async fn ids_rise_although_all_rows_are_gone(log: &impl MessageLog) -> Resul
 /// Erasing removes archived and owed rows, the epoch and the deduplication state.
 pub async fn an_erased_log_is_gone(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 3).await?;
-    add(log, kept(message(3), &owed())).await?;
+    add(log, with_purpose(message(3), &owed())).await?;
     open(log, 5).await?;
     log.erase(&romeo()).await?;
     assert_eq!(archive(log).await?, []);

@@ -1,4 +1,4 @@
-//! Conformance tests for message logs: one function per rule, and a macro that generates the tests.
+//! Conformance tests for message logs: one function per test case, and a macro that generates the tests.
 
 mod appending;
 mod delivering;
@@ -20,10 +20,10 @@ use crate::message_log::{
 };
 use crate::suite::{AppendDrafts as _, Draft};
 
-/// Makes one `#[tokio::test]` for each rule of message logs.
+/// Generates one `#[tokio::test]` for each message log test case.
 ///
-/// The argument is an async closure that makes empty logs; what it returns dereferences to a
-/// [`MessageLog`], so that it may also hold what the logs need to live.
+/// The argument is an async closure that creates an empty log. Its result must dereference to a
+/// [`MessageLog`], so it can also own resources such as a temporary directory.
 #[macro_export]
 macro_rules! message_log_suite {
     ($make:expr) => {
@@ -85,15 +85,15 @@ macro_rules! message_log_suite {
     )+};
 }
 
-/// When the first message of each rule is received.
+/// Receive time of the first message in each test case.
 const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
 /// Parses a JID that is known to be valid.
-#[expect(clippy::expect_used, reason = "the suite chooses its addresses itself")]
+#[expect(clippy::expect_used, reason = "the suite's JIDs are valid constants")]
 fn jid(text: &str) -> Jid {
-    Jid::parse(text).expect("the suite names valid addresses")
+    Jid::parse(text).expect("a valid JID")
 }
 
 fn romeo() -> BareJid {
@@ -126,13 +126,13 @@ fn payload(mark: u64) -> Bytes {
 }
 
 /// Sets the purpose of a draft.
-fn kept(mut message: Draft, purpose: &Purpose) -> Draft {
+fn with_purpose(mut message: Draft, purpose: &Purpose) -> Draft {
     message.purpose = purpose.clone();
     message
 }
 
 /// Sets the correspondent of a draft.
-fn exchanged(mut message: Draft, with: &str) -> Draft {
+fn with_correspondent(mut message: Draft, with: &str) -> Draft {
     message.with = jid(with);
     message
 }
@@ -163,7 +163,7 @@ async fn add(log: &impl MessageLog, message: Draft) -> Result<RowId, StoreError>
     }
 }
 
-/// Appends this many messages for Romeo's archive, and gives their ids.
+/// Appends `count` messages to Romeo's archive and returns their ids.
 async fn fill(log: &impl MessageLog, count: u64) -> Result<Vec<RowId>, StoreError> {
     let mut ids = Vec::new();
     for mark in 0..count {
@@ -180,7 +180,7 @@ async fn page(log: &impl MessageLog, query: PageQuery) -> Result<Page, StoreErro
     }
 }
 
-/// The ids of the rows of Romeo's archive that match.
+/// The ids of the rows in Romeo's archive that match `filter`.
 async fn matching(log: &impl MessageLog, filter: Filter) -> Result<Vec<RowId>, StoreError> {
     let query = PageQuery {
         filter,

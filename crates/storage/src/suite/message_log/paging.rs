@@ -3,7 +3,7 @@
 use rookery_stanza::Jid;
 
 use super::{
-    HOUR, START, add, archive, exchanged, fill, ids, jid, kept, matching, message, owed, page,
+    HOUR, START, add, archive, with_correspondent, fill, ids, jid, with_purpose, matching, message, owed, page,
     romeo, row,
 };
 use crate::error::StoreError;
@@ -127,7 +127,7 @@ pub async fn a_page_beside_a_row_that_is_not_there_is_refused(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     fill(log, 3).await?;
-    let waiting = add(log, kept(message(3), &owed())).await?;
+    let waiting = add(log, with_purpose(message(3), &owed())).await?;
     for id in [RowId::next(None, START, 1), waiting] {
         let (after, before) = (Some(id), Some(id));
         let queries = [
@@ -164,7 +164,7 @@ pub async fn an_id_is_known_only_whole(log: &impl MessageLog) -> Result<(), Stor
     Ok(())
 }
 
-/// A bare address finds all of its resources, a full one only itself (XEP-0313 §4.1.1).
+/// A bare JID matches all of its resources, a full JID only itself (XEP-0313 §4.1.1).
 pub async fn rows_are_found_by_correspondent(log: &impl MessageLog) -> Result<(), StoreError> {
     let correspondents = [
         "juliet@capulet.example/balcony",
@@ -177,7 +177,7 @@ pub async fn rows_are_found_by_correspondent(log: &impl MessageLog) -> Result<()
     for mark in 0..20 {
         for (count, with) in (0..).zip(correspondents) {
             let number = mark * 5 + count;
-            let id = add(log, exchanged(message(number), with)).await?;
+            let id = add(log, with_correspondent(message(number), with)).await?;
             if let Some(found) = found.get_mut(usize::try_from(count).unwrap_or_default()) {
                 found.push(id);
             }
@@ -306,7 +306,7 @@ pub async fn rows_are_found_by_the_time_that_readers_see(
 /// Counts are exact up to the limit.
 pub async fn rows_are_counted_up_to_a_limit(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
-    add(log, kept(message(10), &owed())).await?;
+    add(log, with_purpose(message(10), &owed())).await?;
     let count = async |filter, limit| log.count(&romeo(), filter, limit).await;
     assert_eq!(count(Filter::default(), 100).await?, 10);
     assert_eq!(count(Filter::default(), 4).await?, 4);
@@ -336,14 +336,14 @@ pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), St
 /// The archive's span excludes rows that are only owed.
 pub async fn an_archive_has_two_ends(log: &impl MessageLog) -> Result<(), StoreError> {
     assert_eq!(log.span(&romeo()).await?, None);
-    add(log, kept(message(100), &owed())).await?;
+    add(log, with_purpose(message(100), &owed())).await?;
     assert_eq!(log.span(&romeo()).await?, None);
     let all = fill(log, 1).await?;
     let first = all.first().copied();
     let span = |first, last| Some(Span { first, last });
     assert_eq!(log.span(&romeo()).await?, first.and_then(|id| span(id, id)));
     let last = add(log, message(101)).await?;
-    add(log, kept(message(102), &owed())).await?;
+    add(log, with_purpose(message(102), &owed())).await?;
     assert_eq!(
         log.span(&romeo()).await?,
         first.and_then(|first| span(first, last))
@@ -361,13 +361,13 @@ pub async fn rows_are_found_by_what_their_sender_called_them(
     let origin = Origin::of("message 1");
     let first = add(log, message(1)).await?;
     add(log, message(2)).await?;
-    let mut again = exchanged(message(3), "juliet@capulet.example");
+    let mut again = with_correspondent(message(3), "juliet@capulet.example");
     again.origin = Some(origin);
     let second = add(log, again).await?;
-    let mut waiting = kept(message(4), &owed());
+    let mut waiting = with_purpose(message(4), &owed());
     waiting.origin = Some(origin);
     add(log, waiting).await?;
-    let mut nurses = exchanged(message(5), "nurse@capulet.example/kitchen");
+    let mut nurses = with_correspondent(message(5), "nurse@capulet.example/kitchen");
     nurses.origin = None;
     add(log, nurses).await?;
     let found = log.by_origin(&romeo(), &juliet, origin, 10).await?;
