@@ -1,7 +1,7 @@
-//! Writing records: one writer waiting for each, and many at once that share a sync; and reading.
+//! Benchmark of sequential record writes, concurrent writes that share a sync, and reads.
 #![expect(
     clippy::expect_used,
-    reason = "a benchmark that cannot be set up ends there"
+    reason = "a benchmark aborts if its setup fails"
 )]
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use rookery_storage_embedded::{Config, EmbeddedStore};
 use rookery_telemetry::Registry;
 use tokio::runtime::Runtime;
 
-/// Accounts that records are spread over.
+/// Number of accounts that records are written to.
 const ACCOUNTS: usize = 10_000;
 
 fn account(number: usize) -> BareJid {
@@ -59,7 +59,7 @@ async fn write_at_once(store: &EmbeddedStore, first: usize, at_once: usize) {
             .map(drop)
     };
     let all = (first..first + at_once).map(one);
-    try_join_all(all).await.expect("room for every record");
+    try_join_all(all).await.expect("space for every record");
 }
 
 fn bench(criterion: &mut Criterion) {

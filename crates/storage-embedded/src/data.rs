@@ -299,8 +299,8 @@ mod tests {
         }
     }
 
-    /// The instructions of SQLite for each operation, in a store with `size` accounts, the first of which has `size`
-    /// records.
+    /// Counts the SQLite instructions of each operation. The store has `size` accounts, and the first account has
+    /// `size` records.
     fn costs(size: usize) -> Vec<(&'static str, u64)> {
         let mut connection = Connection::open_in_memory().unwrap();
         connection

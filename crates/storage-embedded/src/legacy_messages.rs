@@ -206,12 +206,12 @@ mod tests {
     use super::*;
     use crate::Config;
 
-    /// What an earlier version wrote.
+    /// An offline message record in the legacy format.
     const RECORD: &[u8] = b"\x08\x01\x12\x10\x08\xc0\x84\x3d\x12\x0a<message/>";
 
     const HOUR: u64 = 60 * 60 * 1000;
 
-    /// One came every hour.
+    /// A message received `number` hours after the Unix epoch.
     fn message(number: u64) -> LegacyMessage {
         LegacyMessage {
             received: number * HOUR,
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(LegacyMessage::from_record(RECORD), Ok(kept));
     }
 
-    /// A store with 500 messages for juliet and 100 for her nurse, as an earlier version has left it.
+    /// A legacy store with 500 offline messages for `juliet` and 100 for `nurse`.
     fn earlier_store(path: &Path) -> Arc<EmbeddedStore> {
         let earlier = Connection::open(path).unwrap();
         for script in [
@@ -290,7 +290,7 @@ mod tests {
         let log = MemoryLog::new();
         let page = store.read(read).await;
         let page = page.unwrap().unwrap().into_iter();
-        // Not all of a group need have reached the disk.
+        // A crash may leave only part of a group on disk.
         let appended = page.take(200).collect();
         append(appended, &log).await.unwrap();
         store.move_earlier_messages(&log).await.unwrap();

@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     fn queue(limit: usize) -> (Queue<u32>, JobReceiver<u32>, Gauge) {
-        let waiting = Registry::new().gauge("store_queue_operations", "How many?");
+        let waiting = Registry::new().gauge("store_queue_operations", "Queued jobs.");
         let (queue, jobs) = Queue::new("writer", limit, waiting.clone());
         (queue, jobs, waiting)
     }
@@ -266,12 +266,12 @@ mod tests {
 
     #[test]
     fn work_that_nobody_will_do_is_dropped_and_more_is_refused() {
-        let waiting = Registry::new().gauge("store_queue_operations", "How many?");
+        let waiting = Registry::new().gauge("store_queue_operations", "Queued jobs.");
         let (queue, jobs) = Queue::new("writer", 2, waiting);
         let job = Arc::new(());
         queue.submit(Arc::clone(&job)).unwrap();
         drop(jobs.clone());
-        assert_eq!(Arc::strong_count(&job), 2, "somebody is left");
+        assert_eq!(Arc::strong_count(&job), 2, "one receiver remains");
         drop(jobs);
         assert_eq!(Arc::strong_count(&job), 1);
         assert_eq!(queue.submit(job), Err(SubmitError::Closed));

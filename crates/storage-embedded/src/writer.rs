@@ -247,7 +247,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store.db");
         let store = EmbeddedStore::open(&path, &Config::default(), &Registry::new()).unwrap();
-        // One fails after it has written, and what it wrote must go.
+        // One job fails after it has written. Its write must be rolled back.
         let outcome = |number| match number {
             5 => Err(rusqlite::Error::InvalidQuery),
             _ => Ok(number),
@@ -259,7 +259,7 @@ mod tests {
                 outcome(number)
             })
         };
-        // Nothing can be committed before all wait; so all but the first are one batch.
+        // Block commits until all jobs are queued, so that all but the first form one batch.
         let blocker = Connection::open(&path).unwrap();
         blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
         let unblock = async { blocker.execute_batch("ROLLBACK").unwrap() };

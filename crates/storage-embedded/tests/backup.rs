@@ -1,4 +1,4 @@
-//! What a backup reads beside a store that is written, and what is put back.
+//! Tests of backup export from a live embedded store, and of import.
 
 #![cfg(test)]
 
@@ -12,7 +12,7 @@ use std::time::Duration;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::backup::{ExportLogs, RowCopy};
 use rookery_storage::message_log::{Appended, IngressId, MessageLog, Purpose, Retention, RowId};
-use rookery_storage::suite::backup::Parts;
+use rookery_storage::suite::backup::BackupPorts;
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{
     Config, EmbeddedFiles, EmbeddedLog, EmbeddedStore, FilesError, LogConfig,
@@ -20,20 +20,20 @@ use rookery_storage_embedded::{
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
-/// When the first message is received.
+/// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
 
-/// A store, with somebody who reads its files.
-struct Lodging {
+/// A store and its log, with a backup reader on their files.
+struct StoreWithReader {
     store: Arc<EmbeddedStore>,
     log: Arc<EmbeddedLog>,
     files: EmbeddedFiles,
     folder: TempDir,
 }
 
-// === impl Lodging ===
+// === impl StoreWithReader ===
 
-impl Lodging {
+impl StoreWithReader {
     fn open(config: &LogConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let (store, log) = open(folder.path(), config);
@@ -46,12 +46,12 @@ impl Lodging {
         }
     }
 
-    fn parts(&self) -> Parts<'_> {
-        Parts {
+    fn ports(&self) -> BackupPorts<'_> {
+        BackupPorts {
             store: &*self.store,
             log: &*self.log,
-            from: (&self.files, &self.files),
-            into: (&*self.store, &*self.log),
+            export: (&self.files, &self.files),
+            import: (&*self.store, &*self.log),
         }
     }
 
@@ -72,13 +72,13 @@ fn read(folder: &Path) -> Result<EmbeddedFiles, FilesError> {
     EmbeddedFiles::open(&folder.join("store"), folder)
 }
 
-rookery_storage::backup_suite!(async || Lodging::open(&LogConfig::default()));
+rookery_storage::backup_suite!(async || StoreWithReader::open(&LogConfig::default()));
 
 fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()
 }
 
-/// Adds as many messages to Romeo's archive.
+/// Adds one message per mark to Romeo's archive.
 async fn fill(log: &EmbeddedLog, marks: Range<u64>) -> Vec<RowId> {
     let messages = marks.map(message).collect();
     let appended = log.append_drafts(messages).await.unwrap().into_iter();
@@ -105,7 +105,7 @@ fn message(mark: u64) -> Draft {
     }
 }
 
-/// All rows of Romeo's log, which end where it ended when they were asked for.
+/// Exports the row ids of Romeo's log, up to where the log ended when the call began.
 async fn rows(files: &EmbeddedFiles) -> Vec<RowId> {
     let end = files.log_end(&romeo()).await.unwrap();
     let mut ids: Vec<RowId> = Vec::new();
@@ -121,8 +121,8 @@ async fn rows(files: &EmbeddedFiles) -> Vec<RowId> {
     ids
 }
 
-/// Files change their names all the time, and rows their files.
-fn restless() -> LogConfig {
+/// A configuration with constant segment rotation and compaction.
+fn constant_compaction() -> LogConfig {
     LogConfig {
         segment_bytes: NonZeroU32::new(64 << 10).unwrap(),
         index_delay_seconds: 0,
@@ -134,18 +134,18 @@ fn restless() -> LogConfig {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whatever_was_confirmed_is_read_while_the_log_is_written_trimmed_and_moved() {
-    let lodging = Lodging::open(&restless());
+    let fixture = StoreWithReader::open(&constant_compaction());
     let mut ids = Vec::new();
     for round in 0..30 {
         for some in 0..3 {
             let first = round * 60 + some * 20;
-            ids.extend(fill(&lodging.log, first..first + 20).await);
+            ids.extend(fill(&fixture.log, first..first + 20).await);
         }
         let retention = Retention {
             rows: 200,
             ..Retention::forever(START)
         };
-        while lodging
+        while fixture
             .log
             .trim(&romeo(), retention, 50)
             .await
@@ -153,49 +153,49 @@ async fn whatever_was_confirmed_is_read_while_the_log_is_written_trimmed_and_mov
             .more
         {}
         let kept = ids.len().saturating_sub(200);
-        assert_eq!(rows(&lodging.files).await, ids[kept..], "round {round}");
+        assert_eq!(rows(&fixture.files).await, ids[kept..], "round {round}");
     }
-    lodging.close().await;
-    // The server has ended, and somebody else looks.
+    fixture.close().await;
+    // Read the files after the server has stopped.
     let rest = &ids[ids.len() - 200..];
-    assert_eq!(rows(&lodging.files).await, rest);
-    drop(lodging.files);
-    let files = read(lodging.folder.path()).unwrap();
+    assert_eq!(rows(&fixture.files).await, rest);
+    drop(fixture.files);
+    let files = read(fixture.folder.path()).unwrap();
     assert_eq!(rows(&files).await, rest);
 }
 
 #[tokio::test]
 async fn whatever_was_confirmed_before_a_crash_is_read() {
-    // The index stays behind, as it does for seconds.
-    let lodging = Lodging::open(&LogConfig::default());
-    let mut ids = fill(&lodging.log, 0..50).await;
+    // By default the index lags by several seconds.
+    let fixture = StoreWithReader::open(&LogConfig::default());
+    let mut ids = fill(&fixture.log, 0..50).await;
     let crashed = tempfile::tempdir().unwrap();
-    for entry in fs::read_dir(lodging.folder.path()).unwrap() {
+    for entry in fs::read_dir(fixture.folder.path()).unwrap() {
         let entry = entry.unwrap();
-        // What lies in memory that processes share goes with them.
+        // Shared memory does not survive the crash.
         if !entry.file_name().to_str().unwrap().ends_with("-shm") {
             fs::copy(entry.path(), crashed.path().join(entry.file_name())).unwrap();
         }
     }
     let files = read(crashed.path()).unwrap();
     assert_eq!(rows(&files).await, ids);
-    // A server can go on with it while it is read.
+    // A server can open the store while the backup reads it.
     let (store, log) = open(crashed.path(), &LogConfig::default());
     ids.extend(fill(&log, 50..51).await);
     assert_eq!(rows(&files).await, ids);
     log.close().await;
     store.close().await;
-    lodging.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]
 async fn damage_that_confirmed_messages_lie_behind_is_no_end() {
-    let lodging = Lodging::open(&LogConfig::default());
+    let fixture = StoreWithReader::open(&LogConfig::default());
     for mark in 0..5 {
-        fill(&lodging.log, mark..mark + 1).await;
+        fill(&fixture.log, mark..mark + 1).await;
     }
     let copy = tempfile::tempdir().unwrap();
-    for entry in fs::read_dir(lodging.folder.path()).unwrap() {
+    for entry in fs::read_dir(fixture.folder.path()).unwrap() {
         let entry = entry.unwrap();
         let mut bytes = fs::read(entry.path()).unwrap();
         let mark = bytes.windows(4).position(|window| window == b"0002");
@@ -207,7 +207,7 @@ async fn damage_that_confirmed_messages_lie_behind_is_no_end() {
     }
     let error = read(copy.path()).unwrap_err().to_string();
     assert!(error.contains("damaged"), "{error}");
-    lodging.close().await;
+    fixture.close().await;
 }
 
 #[tokio::test]

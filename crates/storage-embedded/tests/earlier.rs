@@ -1,4 +1,4 @@
-//! What an earlier version has written opens, and all of it is there (`earlier/README.md`).
+//! Tests that stores written by an earlier version open with all their data (see `earlier/README.md`).
 
 #![cfg(test)]
 
@@ -27,21 +27,21 @@ async fn archive(log: &EmbeddedLog, name: &str, filter: Filter) -> Vec<Row> {
     }
 }
 
-/// Whether each row, and no other, has the text that is expected in its place.
-fn say(rows: &[Row], texts: &[&str]) {
+/// Asserts that there is one row per text, and that each row contains its text.
+fn assert_payloads(rows: &[Row], texts: &[&str]) {
     let payloads = rows.iter().map(|row| String::from_utf8_lossy(&row.payload));
     let payloads: Vec<_> = payloads.collect();
-    let says = payloads
+    let all_match = payloads
         .iter()
         .zip(texts)
         .all(|(payload, text)| payload.contains(text));
     assert!(
-        says && payloads.len() == texts.len(),
+        all_match && payloads.len() == texts.len(),
         "{payloads:#?}, {texts:?}"
     );
 }
 
-async fn is_all_there(text: &str, last: &[&str]) {
+async fn assert_complete(text: &str, last: &[&str]) {
     let folder = tempfile::tempdir().unwrap();
     hex_files::unpack(text, folder.path()).unwrap();
     let (store, messages) = (
@@ -65,14 +65,14 @@ async fn is_all_there(text: &str, last: &[&str]) {
         let log = EmbeddedLog::open(&messages, &LogConfig::default(), &Registry::new()).unwrap();
         let both = ["one", "two", "<retracted", "<retract ", "for later"];
         let alices = archive(&log, "alice", Filter::default()).await;
-        say(
+        assert_payloads(
             &alices,
             &[&both[..], &["for somebody who goes"], last].concat(),
         );
         let bobs = archive(&log, "bob", Filter::default()).await;
-        say(&bobs, &[&both[..], last].concat());
+        assert_payloads(&bobs, &[&both[..], last].concat());
         let owed = log.read_owed(&account("bob"), None, 100).await.unwrap();
-        say(&owed, &[&["for later"], last].concat());
+        assert_payloads(&owed, &[&["for later"], last].concat());
         assert_eq!(
             log.read_owed(&account("alice"), None, 100).await,
             Ok(Vec::new())
@@ -95,10 +95,10 @@ async fn is_all_there(text: &str, last: &[&str]) {
 
 #[tokio::test]
 async fn a_store_that_an_earlier_version_has_closed_is_all_there() {
-    is_all_there(include_str!("earlier/stopped.hex"), &[]).await;
+    assert_complete(include_str!("earlier/stopped.hex"), &[]).await;
 }
 
 #[tokio::test]
 async fn a_store_of_an_earlier_version_that_was_killed_is_all_there() {
-    is_all_there(include_str!("earlier/killed.hex"), &["the last"]).await;
+    assert_complete(include_str!("earlier/killed.hex"), &["the last"]).await;
 }

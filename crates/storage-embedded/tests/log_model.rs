@@ -1,5 +1,5 @@
-//! Whatever is done to a log in whatever order, it says the same as the model in memory: however much of it the index
-//! contains at the time.
+//! Model-based test: after any sequence of operations, the embedded log returns the same results as the in-memory
+//! log, however far its index lags.
 
 #![cfg(test)]
 
@@ -15,7 +15,7 @@ use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig};
 use rookery_telemetry::Registry;
 
-/// When the first message is received.
+/// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
 /// Accounts, and their correspondents.
 const ADDRESSES: [&str; 4] = [
@@ -25,29 +25,29 @@ const ADDRESSES: [&str; 4] = [
     "nurse@capulet.example",
 ];
 
-/// Something that is done to the log of one of the accounts; rows are named by their number.
+/// An operation on one account's log. Rows are identified by number.
 #[derive(Clone, Debug)]
-enum Step {
+enum LogOperation {
     Append {
         accounts: Vec<usize>,
         with: usize,
         purpose: Purpose,
         count: u64,
-        /// The clock may go back.
-        later: i64,
+        /// Milliseconds to advance the clock by; may be negative.
+        clock_step: i64,
     },
     Confirm(usize, Vec<usize>),
     Replace(usize, usize),
     Trim(usize, Retention),
     Erase(usize),
     Open(usize, u64),
-    /// The index comes up to here.
+    /// Brings the index up to date.
     Index,
-    Look(usize),
+    Compare(usize),
 }
 
-/// A log and the model of it. The random halves of ids differ; so rows have numbers, by which both find theirs.
-struct Both {
+/// The embedded log and its in-memory model. Their ids differ in the random half, so `rows` pairs them by number.
+struct LogAndModel {
     log: Arc<EmbeddedLog>,
     model: MemoryLog,
     rows: Vec<(RowId, RowId)>,
@@ -55,7 +55,7 @@ struct Both {
     now: u64,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+fn step() -> impl Strategy<Value = LogOperation> {
     let account = 0..3_usize;
     let purpose = prop_oneof![
         3 => Just(Purpose::Archive),
@@ -69,12 +69,12 @@ fn step() -> impl Strategy<Value = Step> {
         0..60_u64,
         prop_oneof![5 => 0..3_i64, 1 => -20..0_i64],
     );
-    let append = append.prop_map(|(accounts, with, purpose, count, later)| Step::Append {
+    let append = append.prop_map(|(accounts, with, purpose, count, clock_step)| LogOperation::Append {
         accounts,
         with,
         purpose,
         count,
-        later,
+        clock_step,
     });
     let rows = prop::collection::vec(any::<usize>(), 0..4);
     let retention = (0..40_u64, 1..20_usize, 0..40_u64).prop_map(|(age, rows, owed)| Retention {
@@ -85,13 +85,13 @@ fn step() -> impl Strategy<Value = Step> {
     });
     prop_oneof![
         12 => append,
-        4 => (account.clone(), rows).prop_map(|(account, rows)| Step::Confirm(account, rows)),
-        2 => (account.clone(), any::<usize>()).prop_map(|(account, row)| Step::Replace(account, row)),
-        1 => (account.clone(), retention).prop_map(|(account, keep)| Step::Trim(account, keep)),
-        1 => account.clone().prop_map(Step::Erase),
-        1 => (account.clone(), 0..3_u64).prop_map(|(account, epoch)| Step::Open(account, epoch)),
-        2 => Just(Step::Index),
-        4 => account.prop_map(Step::Look),
+        4 => (account.clone(), rows).prop_map(|(account, rows)| LogOperation::Confirm(account, rows)),
+        2 => (account.clone(), any::<usize>()).prop_map(|(account, row)| LogOperation::Replace(account, row)),
+        1 => (account.clone(), retention).prop_map(|(account, keep)| LogOperation::Trim(account, keep)),
+        1 => account.clone().prop_map(LogOperation::Erase),
+        1 => (account.clone(), 0..3_u64).prop_map(|(account, epoch)| LogOperation::Open(account, epoch)),
+        2 => Just(LogOperation::Index),
+        4 => account.prop_map(LogOperation::Compare),
     ]
 }
 
@@ -103,8 +103,8 @@ fn address(number: usize) -> Jid {
     Jid::parse(ADDRESSES[number]).unwrap()
 }
 
-/// What is the same in both.
-fn seen(row: &Row) -> (u64, IngressId, u64, Jid, Purpose, Vec<u8>) {
+/// The fields of a row that must be equal in the log and the model.
+fn comparable(row: &Row) -> (u64, IngressId, u64, Jid, Purpose, Vec<u8>) {
     let Row {
         id,
         ingress,
@@ -123,12 +123,12 @@ fn seen(row: &Row) -> (u64, IngressId, u64, Jid, Purpose, Vec<u8>) {
     )
 }
 
-fn all_seen(rows: &[Row]) -> Vec<(u64, IngressId, u64, Jid, Purpose, Vec<u8>)> {
-    rows.iter().map(seen).collect()
+fn all_comparable(rows: &[Row]) -> Vec<(u64, IngressId, u64, Jid, Purpose, Vec<u8>)> {
+    rows.iter().map(comparable).collect()
 }
 
-impl Both {
-    /// Nothing is indexed but when the test says so; or everything is at once, beside whatever is done, account by account.
+impl LogAndModel {
+    /// Indexes either only on `LogOperation::Index`, or at once: account by account, concurrently with the operations.
     fn new(is_indexed_at_once: bool) -> (Self, tempfile::TempDir) {
         let folder = tempfile::tempdir().unwrap();
         let config = LogConfig {
@@ -152,26 +152,26 @@ impl Both {
         self.rows.get(number).copied()
     }
 
-    async fn take(&mut self, step: Step) {
+    async fn take(&mut self, step: LogOperation) {
         match step {
-            Step::Append {
+            LogOperation::Append {
                 accounts,
                 with,
                 purpose,
                 count,
-                later,
+                clock_step,
             } => {
-                self.now = self.now.saturating_add_signed(later);
+                self.now = self.now.saturating_add_signed(clock_step);
                 let message = self.message(&accounts, with, &purpose, count);
                 Self::append(self, message).await;
             }
-            Step::Confirm(number, rows) => {
+            LogOperation::Confirm(number, rows) => {
                 let rows: Vec<_> = rows.into_iter().filter_map(|row| self.pick(row)).collect();
                 let (ours, theirs) = rows.into_iter().unzip();
                 self.log.confirm(&account(number), ours).await.unwrap();
                 self.model.confirm(&account(number), theirs).await.unwrap();
             }
-            Step::Replace(number, row) => {
+            LogOperation::Replace(number, row) => {
                 let of = account(number);
                 if let Some((ours, theirs)) = self.pick(row) {
                     let ours = self.log.replace(&of, ours, "tombstone".into());
@@ -179,7 +179,7 @@ impl Both {
                     assert_eq!(ours.await, theirs.await);
                 }
             }
-            Step::Trim(number, retention) => {
+            LogOperation::Trim(number, retention) => {
                 let retention = Retention {
                     now: self.now,
                     ..retention
@@ -188,12 +188,12 @@ impl Both {
                 let theirs = self.model.trim(&account(number), retention, 1000).await;
                 assert_eq!(ours, theirs);
             }
-            Step::Erase(number) => {
+            LogOperation::Erase(number) => {
                 self.log.erase(&account(number)).await.unwrap();
                 self.model.erase(&account(number)).await.unwrap();
                 self.epochs[number] = 0;
             }
-            Step::Open(number, epoch) => {
+            LogOperation::Open(number, epoch) => {
                 let ours = self.log.open(&account(number), epoch).await.unwrap();
                 let theirs = self.model.open(&account(number), epoch).await.unwrap();
                 assert_eq!(
@@ -202,11 +202,11 @@ impl Both {
                 );
                 self.epochs[number] = self.epochs[number].max(epoch);
             }
-            Step::Index => {
+            LogOperation::Index => {
                 let ours = self.log.logs("capulet.example", None, 10).await;
                 assert_eq!(ours, self.model.logs("capulet.example", None, 10).await);
             }
-            Step::Look(number) => self.look(&account(number)).await,
+            LogOperation::Compare(number) => self.compare(&account(number)).await,
         }
     }
 
@@ -253,8 +253,8 @@ impl Both {
         }
     }
 
-    /// Asks both everything about one account.
-    async fn look(&self, account: &BareJid) {
+    /// Runs every query for one account on the log and the model, and compares the results.
+    async fn compare(&self, account: &BareJid) {
         let (ours, theirs) = (self.log.tail(account), self.model.tail(account));
         let (ours, theirs) = (ours.await.unwrap(), theirs.await.unwrap());
         let order = |id: Option<RowId>| id.map(RowId::order);
@@ -269,13 +269,13 @@ impl Both {
             ours.await.unwrap().map(orders),
             theirs.await.unwrap().map(orders)
         );
-        self.look_at_owed(account).await;
+        self.compare_owed(account).await;
         let (ours, theirs) = self.rows.iter().copied().unzip();
         let ours: Vec<Option<Row>> = self.log.rows(account, ours).await.unwrap();
         let theirs = self.model.rows(account, theirs).await.unwrap();
         let rows = |rows: Vec<Option<Row>>| {
             rows.iter()
-                .map(|row| row.as_ref().map(seen))
+                .map(|row| row.as_ref().map(comparable))
                 .collect::<Vec<_>>()
         };
         assert_eq!(rows(ours), rows(theirs));
@@ -283,7 +283,7 @@ impl Both {
         for with in [None, Some(address(1)), Some(address(2).bare().to_jid())] {
             for (start, end) in [from, until] {
                 let with = with.clone();
-                self.look_at_pages(account, Filter { with, start, end })
+                self.compare_pages(account, Filter { with, start, end })
                     .await;
             }
         }
@@ -299,11 +299,11 @@ impl Both {
                 .by_origin(account, &with, origin, limit)
                 .await
                 .unwrap();
-            assert_eq!(all_seen(&ours), all_seen(&theirs));
+            assert_eq!(all_comparable(&ours), all_comparable(&theirs));
         }
     }
 
-    async fn look_at_owed(&self, account: &BareJid) {
+    async fn compare_owed(&self, account: &BareJid) {
         let middle = self.pick(usize::MAX);
         for (after, limit) in [(None, 2), (middle, 3), (None, 1000)] {
             let ours = self
@@ -316,7 +316,7 @@ impl Both {
                 .read_owed(account, after.map(|ids| ids.1), limit)
                 .await
                 .unwrap();
-            assert_eq!(all_seen(&ours), all_seen(&theirs));
+            assert_eq!(all_comparable(&ours), all_comparable(&theirs));
             let listed = self
                 .log
                 .list_owed(account, after.map(|ids| ids.0), limit)
@@ -327,7 +327,7 @@ impl Both {
         }
     }
 
-    async fn look_at_pages(&self, account: &BareJid, filter: Filter) {
+    async fn compare_pages(&self, account: &BareJid, filter: Filter) {
         let ours = self.log.count(account, filter.clone(), 20).await;
         assert_eq!(ours, self.model.count(account, filter.clone(), 20).await);
         let middle = self.pick(usize::MAX / 2);
@@ -355,8 +355,8 @@ impl Both {
                 .unwrap();
             match (ours, theirs) {
                 (PageResult::Page(ours), PageResult::Page(theirs)) => {
-                    let seen = |page: &Page| (page.complete, all_seen(&page.rows));
-                    assert_eq!(seen(&ours), seen(&theirs));
+                    let comparable = |page: &Page| (page.complete, all_comparable(&page.rows));
+                    assert_eq!(comparable(&ours), comparable(&theirs));
                 }
                 (PageResult::NoSuchRow(_), PageResult::NoSuchRow(_)) => {}
                 (ours, theirs) => panic!("{ours:?} and {theirs:?}"),
@@ -374,12 +374,12 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
-            let (mut both, _folder) = Both::new(is_indexed_at_once);
+            let (mut both, _folder) = LogAndModel::new(is_indexed_at_once);
             for step in steps {
                 both.take(step).await;
             }
             for number in 0..3 {
-                both.look(&account(number)).await;
+                both.compare(&account(number)).await;
             }
             both.log.close().await;
         });

@@ -1,4 +1,4 @@
-//! The embedded message log passes the suite of all message logs, and keeps what it was given when it is opened again.
+//! Tests of the embedded message log: conformance suite, reopening, compaction, damage and repair.
 
 #![cfg(test)]
 
@@ -21,25 +21,25 @@ use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, rep
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
-/// When the first message is received.
+/// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
 /// An hour, in milliseconds.
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// A log with the folder that it lives in.
-struct Lodging {
+/// A log in a temporary directory.
+struct TempLog {
     log: Arc<EmbeddedLog>,
     folder: TempDir,
 }
 
-impl Lodging {
+impl TempLog {
     fn open(config: &LogConfig) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let log = open(folder.path(), config).unwrap();
         Self { log, folder }
     }
 
-    /// Closes the log, does something to its files, and opens it again.
+    /// Closes the log, runs `meanwhile` on its directory, and reopens it.
     async fn reopen(&mut self, meanwhile: impl FnOnce(&Path)) {
         self.log.close().await;
         meanwhile(self.folder.path());
@@ -59,7 +59,7 @@ impl Lodging {
     }
 }
 
-impl Deref for Lodging {
+impl Deref for TempLog {
     type Target = EmbeddedLog;
 
     fn deref(&self) -> &EmbeddedLog {
@@ -67,7 +67,7 @@ impl Deref for Lodging {
     }
 }
 
-rookery_storage::message_log_suite!(async || Lodging::open(&LogConfig::default()));
+rookery_storage::message_log_suite!(async || TempLog::open(&LogConfig::default()));
 
 fn open(folder: &Path, config: &LogConfig) -> Result<Arc<EmbeddedLog>, OpenError> {
     EmbeddedLog::open(folder, config, &Registry::new())
@@ -117,7 +117,7 @@ async fn fill(log: &EmbeddedLog, marks: std::ops::Range<u64>) -> Vec<RowId> {
     let mut ids = Vec::new();
     let messages = marks.map(|mark| message(mark, Purpose::Archive));
     let messages: Vec<Draft> = messages.collect();
-    // What is appended at once lies in one segment.
+    // One batch always goes into one segment.
     for some in messages.chunks(20) {
         for appended in log.append_drafts(some.to_vec()).await.unwrap() {
             match appended {
@@ -146,12 +146,12 @@ fn ids(rows: &[Row]) -> Vec<RowId> {
 
 #[tokio::test]
 async fn a_log_that_is_opened_again_is_what_it_was() {
-    let mut log = Lodging::open(&LogConfig::default());
+    let mut log = TempLog::open(&LogConfig::default());
     let both = Purpose::Both(vec!["balcony".to_owned()]);
     let archived = fill(&log, 0..100).await;
     let waiting = add(&log, 100, both.clone()).await;
-    let had = add(&log, 101, both).await;
-    log.confirm(&romeo(), vec![had]).await.unwrap();
+    let delivered = add(&log, 101, both).await;
+    log.confirm(&romeo(), vec![delivered]).await.unwrap();
     log.replace(&romeo(), archived[5], "a tombstone".into())
         .await
         .unwrap();
@@ -169,7 +169,7 @@ async fn a_log_that_is_opened_again_is_what_it_was() {
         .unwrap();
     assert_eq!(again, [Appended::Fenced { epoch: 7 }]);
     let tail = Tail {
-        last: Some(had),
+        last: Some(delivered),
         owed: 1,
     };
     assert_eq!(log.open(&romeo(), 7).await, Ok(Opened::Home(tail)));
@@ -181,10 +181,10 @@ async fn a_log_that_is_opened_again_is_what_it_was() {
 
 #[tokio::test]
 async fn an_index_that_is_gone_is_made_again_from_the_log() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     fill(&log, 0..500).await;
-    let had = add(&log, 500, Purpose::Both(Vec::new())).await;
-    log.confirm(&romeo(), vec![had]).await.unwrap();
+    let delivered = add(&log, 500, Purpose::Both(Vec::new())).await;
+    log.confirm(&romeo(), vec![delivered]).await.unwrap();
     let before = archive(&log).await;
     assert!(log.segments().len() > 5);
     log.reopen(remove_index).await;
@@ -192,7 +192,7 @@ async fn an_index_that_is_gone_is_made_again_from_the_log() {
     assert_eq!(log.read_owed(&romeo(), None, 10).await, Ok(Vec::new()));
 }
 
-/// Messages for somebody else, so that segments fill.
+/// Appends messages for another account, to fill segments.
 async fn fill_for(log: &EmbeddedLog, account: &BareJid, marks: std::ops::Range<u64>) {
     for mark in marks {
         let mut message = message(mark, Purpose::Archive);
@@ -209,13 +209,13 @@ fn remove_index(folder: &Path) {
 
 #[tokio::test]
 async fn an_index_that_is_made_again_knows_what_given_up_segments_said() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
-    // A row that stays, and one of an account that is erased, in the first segment.
+    // The first segment gets one row that stays and one row of an account that is erased later.
     let waiting = add(&log, 0, Purpose::Both(Vec::new())).await;
     fill_for(&log, &nurse, 0..1).await;
-    // The segment that says so goes, for all the rest of it is removed.
+    // The segment that records the erasure is deleted, because all its other rows are removed.
     fill_for(&log, &juliet, 0..100).await;
     log.erase(&nurse).await.unwrap();
     log.open(&romeo(), 7).await.unwrap();
@@ -240,9 +240,9 @@ async fn an_index_that_is_made_again_knows_what_given_up_segments_said() {
 
 #[tokio::test]
 async fn an_index_that_is_made_again_has_nothing_of_an_erased_log_but_of_the_one_after_it() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
-    // One row keeps the first segment, many rows keep it from being emptied.
+    // One row prevents deletion of the first segment; many rows also prevent its compaction.
     fill(&log, 0..30).await;
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     fill_for(&log, &nurse, 0..5).await;
@@ -261,8 +261,8 @@ async fn an_index_that_is_made_again_has_nothing_of_an_erased_log_but_of_the_one
     )
     .await
     .unwrap();
-    let said = *before.last().unwrap();
-    until(|| !log.segments().contains(&said)).await;
+    let erasure_segment = *before.last().unwrap();
+    until(|| !log.segments().contains(&erasure_segment)).await;
     assert!(log.segments().contains(&before[0]));
     log.reopen(remove_index).await;
     assert_eq!(log.count(&nurse, Filter::default(), 10).await, Ok(1));
@@ -271,7 +271,7 @@ async fn an_index_that_is_made_again_has_nothing_of_an_erased_log_but_of_the_one
 
 #[tokio::test]
 async fn a_segment_that_is_missing_is_named_at_the_start() {
-    let log = Lodging::open(&LogConfig::default());
+    let log = TempLog::open(&LogConfig::default());
     fill(&log, 0..10).await;
     log.close().await;
     fs::remove_file(log.folder.path().join("messages-0000000001.log")).unwrap();
@@ -286,7 +286,7 @@ async fn a_segment_that_is_missing_is_named_at_the_start() {
 
 #[tokio::test]
 async fn a_log_is_open_once() {
-    let log = Lodging::open(&LogConfig::default());
+    let log = TempLog::open(&LogConfig::default());
     let error = open(log.folder.path(), &LogConfig::default()).unwrap_err();
     assert!(matches!(error, OpenError::InUse { .. }), "{error}");
     log.close().await;
@@ -295,7 +295,7 @@ async fn a_log_is_open_once() {
 
 #[tokio::test]
 async fn a_closed_log_refuses_what_comes_later() {
-    let log = Lodging::open(&LogConfig::default());
+    let log = TempLog::open(&LogConfig::default());
     log.close().await;
     log.close().await;
     let closed = |error| matches!(error, StoreError::Rejected(_));
@@ -312,8 +312,8 @@ async fn who_finds_no_room_waits_and_nobody_overtakes() {
         batch: NonZeroUsize::new(2).unwrap(),
         ..LogConfig::default()
     };
-    let log = Lodging::open(&config);
-    // Most take more than half of the room; some take more than there is.
+    let log = TempLog::open(&config);
+    // Most messages need over half of the queue's bytes, and some need more than all of them.
     let message = |mark: u64| {
         let mut message = message(mark, Purpose::Archive);
         message.payload = vec![b'x'; usize::try_from(mark % 7).unwrap() * 500].into();
@@ -331,7 +331,7 @@ async fn who_finds_no_room_waits_and_nobody_overtakes() {
 
 #[tokio::test]
 async fn a_damaged_record_costs_only_itself() {
-    let mut log = Lodging::open(&LogConfig::default());
+    let mut log = TempLog::open(&LogConfig::default());
     let rows = fill(&log, 0..3).await;
     log.reopen(|folder| {
         let path = folder.join("messages-0000000001.log");
@@ -356,7 +356,7 @@ async fn a_damaged_record_costs_only_itself() {
 
 #[tokio::test]
 async fn a_damaged_record_that_is_owed_holds_up_nothing() {
-    let mut log = Lodging::open(&LogConfig::default());
+    let mut log = TempLog::open(&LogConfig::default());
     let mut rows = Vec::new();
     for mark in 0..3 {
         rows.push(add(&log, mark, Purpose::Delivery(Vec::new())).await);
@@ -371,9 +371,9 @@ async fn a_damaged_record_that_is_owed_holds_up_nothing() {
     assert_eq!(empty, [false, true, false]);
 }
 
-/// Runs a work with a log whose index somebody else holds, so that it cannot be written.
+/// Runs `work` while another connection holds the write lock of the index.
 async fn with_a_locked_index(work: impl AsyncFnOnce(&EmbeddedLog)) {
-    let log = Lodging::open(&LogConfig::default());
+    let log = TempLog::open(&LogConfig::default());
     let other = rusqlite::Connection::open(log.folder.path().join("messages.db")).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
     work(&log).await;
@@ -386,13 +386,13 @@ async fn no_read_waits_for_the_index() {
     with_a_locked_index(async |log| {
         let archived = fill(log, 0..10).await;
         let waiting = add(log, 10, Purpose::Both(Vec::new())).await;
-        let had = add(log, 11, Purpose::Both(Vec::new())).await;
-        log.confirm(&romeo(), vec![had]).await.unwrap();
+        let delivered = add(log, 11, Purpose::Both(Vec::new())).await;
+        log.confirm(&romeo(), vec![delivered]).await.unwrap();
         let payload = "a tombstone".into();
         let replaced = log.replace(&romeo(), archived[3], payload).await;
         assert_eq!(replaced, Ok(true));
         let tail = Tail {
-            last: Some(had),
+            last: Some(delivered),
             owed: 1,
         };
         assert_eq!(log.tail(&romeo()).await, Ok(tail));
@@ -416,11 +416,11 @@ async fn no_read_waits_for_the_index() {
 
 #[tokio::test]
 async fn damage_before_acknowledged_messages_is_not_taken_for_the_end() {
-    let log = Lodging::open(&LogConfig::default());
+    let log = TempLog::open(&LogConfig::default());
     for mark in 0..3 {
         add(&log, mark, Purpose::Archive).await;
     }
-    // As after a crash: nothing of it was put into the index.
+    // Simulate a crash before anything was indexed.
     let folder = tempfile::tempdir().unwrap();
     let name = "messages-0000000001.log";
     let mut bytes = fs::read(log.folder.path().join(name)).unwrap();
@@ -447,7 +447,7 @@ async fn damage_before_acknowledged_messages_is_not_taken_for_the_end() {
     log.close().await;
 }
 
-/// Waits until the indexer, which clears up once in a while, has given segments up.
+/// Polls until `condition` holds. The indexer deletes segments only periodically.
 async fn until(condition: impl Fn() -> bool) {
     while !condition() {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -456,7 +456,7 @@ async fn until(condition: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn what_retention_has_removed_gives_its_room_back() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let waiting = add(&log, 0, Purpose::Both(Vec::new())).await;
     fill(&log, 1..1000).await;
     let first = log.segments()[0];
@@ -466,7 +466,7 @@ async fn what_retention_has_removed_gives_its_room_back() {
         ..Retention::forever(START + 2 * HOUR)
     };
     while log.trim(&romeo(), retention, 100).await.unwrap().more {}
-    // The oldest row is owed still, and has to move out of its segment first.
+    // The oldest row is still owed, so compaction must move it out of its segment first.
     until(|| !log.segments().contains(&first) && log.segments().len() < 5).await;
     let owed = log.read_owed(&romeo(), None, 10).await.unwrap();
     assert_eq!(ids(&owed), [waiting]);
@@ -480,7 +480,7 @@ async fn what_retention_has_removed_gives_its_room_back() {
 
 #[tokio::test]
 async fn an_erased_log_gives_its_room_back() {
-    let log = Lodging::open(&small_segments());
+    let log = TempLog::open(&small_segments());
     fill(&log, 0..1000).await;
     log.erase(&romeo()).await.unwrap();
     until(|| log.segments().len() < 4).await;
@@ -489,9 +489,9 @@ async fn an_erased_log_gives_its_room_back() {
     assert_eq!(log.count(&romeo(), Filter::default(), 100).await, Ok(10));
 }
 
-/// Whether a text lies in a file of the log.
+/// Whether any segment file contains `text`.
 fn is_on_disk(folder: &Path, text: &str) -> bool {
-    let files = archive_files(folder);
+    let files = segment_files(folder);
     let mut texts = files
         .iter()
         .flat_map(|(_, bytes)| bytes.windows(text.len()));
@@ -500,7 +500,7 @@ fn is_on_disk(folder: &Path, text: &str) -> bool {
 
 #[tokio::test]
 async fn the_texts_of_an_erased_log_leave_the_disk_but_for_what_others_have() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     fill_for(&log, &nurse, 0..100).await;
     let mut own = message(1000, Purpose::Archive);
@@ -530,7 +530,7 @@ async fn the_texts_of_an_erased_log_leave_the_disk_but_for_what_others_have() {
     until(|| !is_on_disk(log.folder.path(), "parting")).await;
 }
 
-// === looking through, and repairing ===
+// === check and repair ===
 
 /// Damages every record that has one of these marks.
 fn damage(folder: &Path, marks: &[&[u8]]) {
@@ -550,7 +550,7 @@ fn damage(folder: &Path, marks: &[&[u8]]) {
     }
 }
 
-/// Repairs a closed log, which was found to have these losses, by account and id.
+/// Repairs a closed, damaged log and returns the ids of the lost rows, which must all be Romeo's.
 fn repaired(folder: &Path) -> Vec<RowId> {
     let found = check_log(folder).unwrap();
     assert!(!found.is_whole(), "{found}");
@@ -567,7 +567,7 @@ fn repaired(folder: &Path) -> Vec<RowId> {
 
 #[tokio::test]
 async fn a_log_that_is_whole_is_found_to_be_so_and_is_looked_at_by_one_process_only() {
-    let log = Lodging::open(&small_segments());
+    let log = TempLog::open(&small_segments());
     fill(&log, 0..300).await;
     let folder = log.folder.path();
     let in_use = check_log(folder).map(|found| found.to_string());
@@ -575,12 +575,12 @@ async fn a_log_that_is_whole_is_found_to_be_so_and_is_looked_at_by_one_process_o
     log.close().await;
     let found = check_log(folder).unwrap();
     assert!(found.is_whole() && found.records == 300, "{found}");
-    let before = archive_files(folder);
+    let before = segment_files(folder);
     assert!(repair_log(folder).unwrap().is_whole());
-    assert_eq!(archive_files(folder), before, "nothing was written");
+    assert_eq!(segment_files(folder), before, "nothing was written");
 }
 
-fn archive_files(folder: &Path) -> Vec<(String, Vec<u8>)> {
+fn segment_files(folder: &Path) -> Vec<(String, Vec<u8>)> {
     let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap());
     let mut files: Vec<(String, Vec<u8>)> = entries
         .map(|entry| {
@@ -595,7 +595,7 @@ fn archive_files(folder: &Path) -> Vec<(String, Vec<u8>)> {
 
 #[tokio::test]
 async fn a_repaired_log_has_lost_what_was_damaged_and_nothing_else() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let mut lost = Vec::new();
     log.reopen(|folder| {
@@ -618,7 +618,7 @@ async fn a_repaired_log_has_lost_what_was_damaged_and_nothing_else() {
 
 #[tokio::test]
 async fn a_repair_that_is_interrupted_leaves_no_wrong_answers_and_is_completed_by_the_next() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let segments = log.segments();
     let damaged = |folder: &Path, number: u64| {
@@ -627,13 +627,13 @@ async fn a_repair_that_is_interrupted_leaves_no_wrong_answers_and_is_completed_b
     };
     log.reopen(|folder| {
         damage(folder, &[b"0000045", b"0000120", b"0000201"]);
-        // Its name is taken by what does not exist: the second damaged file cannot be kept.
+        // A dangling symlink occupies the name, so the repair cannot save the second damaged file.
         let taken = segments.iter().map(|number| damaged(folder, *number));
         for taken in taken.skip(1) {
             std::os::unix::fs::symlink("nowhere", taken).unwrap();
         }
         assert!(repair_log(folder).is_err());
-        assert!(damaged(folder, segments[0]).exists(), "one file is mended");
+        assert!(damaged(folder, segments[0]).exists(), "one file is repaired");
     })
     .await;
     let lost = [ids[45], ids[120], ids[201]];
@@ -651,11 +651,11 @@ async fn a_repair_that_is_interrupted_leaves_no_wrong_answers_and_is_completed_b
 
 #[tokio::test]
 async fn a_log_that_does_not_open_does_so_when_it_was_repaired() {
-    let log = Lodging::open(&LogConfig::default());
+    let log = TempLog::open(&LogConfig::default());
     for mark in 0..6 {
         add(&log, mark, Purpose::Archive).await;
     }
-    // As after a crash: nothing of it was put into the index.
+    // Simulate a crash before anything was indexed.
     let folder = tempfile::tempdir().unwrap();
     let name = "messages-0000000001.log";
     fs::copy(log.folder.path().join(name), folder.path().join(name)).unwrap();
@@ -663,7 +663,7 @@ async fn a_log_that_does_not_open_does_so_when_it_was_repaired() {
     damage(folder.path(), &[b"0000002"]);
     assert!(open(folder.path(), &LogConfig::default()).is_err());
     let lost = repaired(folder.path());
-    assert!(lost.is_empty(), "the index knew nothing of it");
+    assert!(lost.is_empty(), "the row was never indexed");
     let log = open(folder.path(), &LogConfig::default()).unwrap();
     let marks = archive(&log).await.into_iter();
     let marks: Vec<u64> = marks.map(|row| row.ingress.count).collect();
@@ -673,7 +673,7 @@ async fn a_log_that_does_not_open_does_so_when_it_was_repaired() {
 
 #[tokio::test]
 async fn the_end_of_a_file_and_a_whole_file_that_are_gone_are_named() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let mut lost = Vec::new();
     let segments = log.segments();
@@ -697,7 +697,7 @@ async fn the_end_of_a_file_and_a_whole_file_that_are_gone_are_named() {
 
 #[tokio::test]
 async fn a_log_whose_last_file_is_gone_goes_on_when_it_was_repaired() {
-    let mut log = Lodging::open(&small_segments());
+    let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let segments = log.segments();
     let mut lost = Vec::new();

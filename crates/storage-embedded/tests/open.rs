@@ -1,4 +1,4 @@
-//! What cannot be opened ends in an error that says what to do.
+//! Tests of opening a store: each failure gives an error that explains the fix.
 
 #![cfg(test)]
 
@@ -19,12 +19,12 @@ fn open(path: &Path) -> Result<Arc<EmbeddedStore>, OpenError> {
     EmbeddedStore::open(path, &Config::default(), &Registry::new())
 }
 
-/// The words of the error that opening ends in.
-fn refusal(path: &Path) -> String {
+/// The error message from opening the store at `path`.
+fn open_error(path: &Path) -> String {
     open(path).unwrap_err().to_string()
 }
 
-/// Makes a store with 1000 accounts and closes it.
+/// Creates a store with 1000 accounts and closes it.
 async fn make(path: &Path) {
     let store = open(path).unwrap();
     let keys = ScramKeys {
@@ -51,10 +51,10 @@ async fn a_store_in_use_names_the_process_and_is_free_after_closing() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.db");
     let store = open(&path).unwrap();
-    let words = refusal(&path);
+    let message = open_error(&path);
     assert!(
-        words.contains(&format!("in use by process {}", std::process::id())),
-        "{words}"
+        message.contains(&format!("in use by process {}", std::process::id())),
+        "{message}"
     );
     store.close().await;
     open(&path).unwrap().close().await;
@@ -124,10 +124,10 @@ async fn a_newer_schema_is_refused_and_left_as_it_is() {
     connection.pragma_update(None, "user_version", 99).unwrap();
     connection.close().unwrap();
     let before = fs::read(&path).unwrap();
-    let words = refusal(&path);
+    let message = open_error(&path);
     assert!(
-        words.contains("schema version 99") && words.contains("newer rookery"),
-        "{words}"
+        message.contains("schema version 99") && message.contains("newer rookery"),
+        "{message}"
     );
     assert_eq!(fs::read(&path).unwrap(), before);
 }
@@ -142,7 +142,7 @@ fn the_database_of_another_program_is_refused_and_left_as_it_is() {
         .unwrap();
     connection.close().unwrap();
     let before = fs::read(&path).unwrap();
-    assert!(refusal(&path).contains("is not a store of rookery"));
+    assert!(open_error(&path).contains("is not a store of rookery"));
     assert_eq!(fs::read(&path).unwrap(), before);
 }
 
@@ -152,7 +152,7 @@ fn a_file_that_is_no_database_is_refused_and_left_as_it_is() {
     let path = directory.path().join("store.db");
     let text = "Dear diary, ".repeat(1000);
     fs::write(&path, &text).unwrap();
-    assert!(refusal(&path).contains("is not a store of rookery"));
+    assert!(open_error(&path).contains("is not a store of rookery"));
     assert_eq!(fs::read_to_string(&path).unwrap(), text);
 }
 
@@ -169,25 +169,25 @@ async fn a_damaged_file_is_refused_wherever_the_damage_is() {
         let mut file = fs::File::options().write(true).open(&path).unwrap();
         file.seek(SeekFrom::Start(page as u64 * 4096)).unwrap();
         file.write_all(&[0xa5; 4096]).unwrap();
-        let words = refusal(&path);
+        let message = open_error(&path);
         assert!(
-            words.contains("is damaged") && words.contains("backup"),
-            "page {page}: {words}"
+            message.contains("is damaged") && message.contains("backup"),
+            "page {page}: {message}"
         );
     }
     fs::write(&path, whole.split_at(whole.len() / 2).0).unwrap();
-    let words = refusal(&path);
-    assert!(words.contains("is damaged"), "cut in half: {words}");
+    let message = open_error(&path);
+    assert!(message.contains("is damaged"), "cut in half: {message}");
 }
 
 #[test]
 fn a_directory_that_is_not_there_is_named() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("missing/store.db");
-    let words = refusal(&path);
+    let message = open_error(&path);
     assert!(
-        words.contains("missing/store.db cannot be written"),
-        "{words}"
+        message.contains("missing/store.db cannot be written"),
+        "{message}"
     );
-    assert!(words.contains("its directory must exist"), "{words}");
+    assert!(message.contains("its directory must exist"), "{message}");
 }

@@ -1,5 +1,5 @@
-//! A start mends the index of the message log from the log itself, whatever has become of it; and files of a newer version are
-//! left alone.
+//! Startup tests for the message log: a stale or damaged index is rebuilt from the segments, and files of a newer
+//! version are left unchanged.
 
 #![cfg(test)]
 
@@ -18,12 +18,12 @@ use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, rep
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
-/// When the first message is received.
+/// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
-/// The first file of a log.
-const FIRST: &str = "messages-0000000001.log";
-/// The files of an index, without the one that SQLite makes anew at each start.
-const INDEX: [&str; 2] = ["messages.db", "messages.db-wal"];
+/// File name of the first segment.
+const FIRST_SEGMENT: &str = "messages-0000000001.log";
+/// The index files, except the one that SQLite recreates at each start.
+const INDEX_FILES: [&str; 2] = ["messages.db", "messages.db-wal"];
 
 fn open(folder: &Path) -> Result<Arc<EmbeddedLog>, OpenError> {
     let config = LogConfig {
@@ -58,7 +58,7 @@ async fn append(log: &EmbeddedLog, number: u64, received: u64) -> RowId {
     }
 }
 
-/// Appends messages to the logs of 20 accounts, and has the index contain them.
+/// Appends messages to the logs of 20 accounts, and waits until they are indexed.
 async fn fill(log: &EmbeddedLog, numbers: std::ops::Range<u64>) {
     for number in numbers {
         append(log, number, START + number).await;
@@ -66,7 +66,7 @@ async fn fill(log: &EmbeddedLog, numbers: std::ops::Range<u64>) {
     log.logs("montague.example", None, 1).await.unwrap();
 }
 
-/// The numbers of all messages that are in archives, in order.
+/// The sorted numbers of all archived messages.
 async fn all(log: &EmbeddedLog) -> Vec<u64> {
     let mut numbers = Vec::new();
     for number in 0..20 {
@@ -76,7 +76,7 @@ async fn all(log: &EmbeddedLog) -> Vec<u64> {
         };
         let PageResult::Page(Page { rows, .. }) = log.page(&account(number), query).await.unwrap()
         else {
-            panic!("a page that begins nowhere");
+            panic!("unknown page cursor");
         };
         numbers.extend(rows.iter().map(|row| row.ingress.count));
     }
@@ -94,7 +94,7 @@ fn copy(from: &Path, to: &Path, wanted: impl Fn(&str) -> bool) {
 }
 
 /// A closed log with this many messages.
-async fn closed(messages: u64) -> TempDir {
+async fn closed_log(messages: u64) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let log = open(folder.path()).unwrap();
     fill(&log, 0..messages).await;
@@ -102,8 +102,8 @@ async fn closed(messages: u64) -> TempDir {
     folder
 }
 
-/// Opens the log, has a look, adds something, and opens it again.
-async fn is_sound(folder: &Path, expected: std::ops::Range<u64>) {
+/// Asserts that the log has the expected messages, accepts new ones, and keeps them when reopened.
+async fn assert_recovers(folder: &Path, expected: std::ops::Range<u64>) {
     let log = open(folder).unwrap();
     let mut expected: Vec<u64> = expected.collect();
     assert_eq!(all(&log).await, expected);
@@ -118,12 +118,12 @@ async fn is_sound(folder: &Path, expected: std::ops::Range<u64>) {
 
 #[tokio::test]
 async fn a_copy_that_was_made_while_the_log_was_written_has_all_that_its_segments_have() {
-    // What is copied first, before more is appended, and the rest after that.
+    // Each case selects the files to copy first. The others are copied after more appends.
     let first: [fn(&str) -> bool; 4] = [
-        |name| name == INDEX[0],
-        |name| name == INDEX[1],
+        |name| name == INDEX_FILES[0],
+        |name| name == INDEX_FILES[1],
         |name| name.starts_with("messages-"),
-        |name| INDEX.contains(&name),
+        |name| INDEX_FILES.contains(&name),
     ];
     for (case, first) in first.into_iter().enumerate() {
         let (folder, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -133,8 +133,8 @@ async fn a_copy_that_was_made_while_the_log_was_written_has_all_that_its_segment
         fill(&log, 50..90).await;
         copy(folder.path(), copied.path(), |name| !first(name));
         log.close().await;
-        let segments_are_old = first(FIRST);
-        is_sound(copied.path(), 0..if segments_are_old { 50 } else { 90 }).await;
+        let segments_are_old = first(FIRST_SEGMENT);
+        assert_recovers(copied.path(), 0..if segments_are_old { 50 } else { 90 }).await;
         println!("case {case} is sound");
     }
 }
@@ -145,13 +145,13 @@ async fn a_copy_in_which_the_end_of_a_file_is_missing_before_the_next_is_refused
     let (folder, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let log = open(folder.path()).unwrap();
     fill(&log, 0..50).await;
-    copy(folder.path(), copied.path(), |name| name == FIRST);
+    copy(folder.path(), copied.path(), |name| name == FIRST_SEGMENT);
     fill(&log, 50..200).await;
-    copy(folder.path(), copied.path(), |name| name != FIRST);
+    copy(folder.path(), copied.path(), |name| name != FIRST_SEGMENT);
     log.close().await;
     let words = open(copied.path()).unwrap_err().to_string();
     assert!(
-        words.contains(FIRST) && words.contains("rookery log repair"),
+        words.contains(FIRST_SEGMENT) && words.contains("rookery log repair"),
         "{words}"
     );
     let found = repair_log(copied.path()).unwrap();
@@ -165,8 +165,8 @@ async fn a_copy_in_which_the_end_of_a_file_is_missing_before_the_next_is_refused
 
 #[tokio::test]
 async fn an_index_that_is_ahead_of_its_log_is_made_again() {
-    let folder = closed(30).await;
-    let path = folder.path().join(FIRST);
+    let folder = closed_log(30).await;
+    let path = folder.path().join(FIRST_SEGMENT);
     let mut bytes = fs::read(&path).unwrap();
     let message = format!("{:0>500}", 20);
     let at = bytes
@@ -175,19 +175,19 @@ async fn an_index_that_is_ahead_of_its_log_is_made_again() {
     // In the middle of a record.
     bytes[at.unwrap() + 100..].fill(0);
     fs::write(path, bytes).unwrap();
-    is_sound(folder.path(), 0..20).await;
+    assert_recovers(folder.path(), 0..20).await;
 }
 
 #[tokio::test]
 async fn an_index_of_another_log_is_made_again() {
-    let (folder, other) = (closed(60).await, tempfile::tempdir().unwrap());
+    let (folder, other) = (closed_log(60).await, tempfile::tempdir().unwrap());
     let log = open(other.path()).unwrap();
     for number in 0..90 {
         append(&log, number + 1000, START).await;
     }
     log.close().await;
-    copy(other.path(), folder.path(), |name| INDEX.contains(&name));
-    is_sound(folder.path(), 0..60).await;
+    copy(other.path(), folder.path(), |name| INDEX_FILES.contains(&name));
+    assert_recovers(folder.path(), 0..60).await;
 }
 
 #[tokio::test]
@@ -203,18 +203,18 @@ async fn an_index_that_is_damaged_is_made_again() {
         },
     ];
     for damage in damages {
-        let folder = closed(200).await;
-        let path = folder.path().join(INDEX[0]);
+        let folder = closed_log(200).await;
+        let path = folder.path().join(INDEX_FILES[0]);
         let mut bytes = fs::read(&path).unwrap();
         damage(&mut bytes);
         fs::write(path, bytes).unwrap();
-        is_sound(folder.path(), 0..200).await;
+        assert_recovers(folder.path(), 0..200).await;
     }
 }
 
 #[tokio::test]
 async fn a_file_of_a_newer_version_is_refused_and_left_as_it_is() {
-    let folder = closed(200).await;
+    let folder = closed_log(200).await;
     let names = fs::read_dir(folder.path()).unwrap();
     let names = names.map(|entry| entry.unwrap().path());
     let segments: Vec<_> = names
@@ -249,7 +249,7 @@ async fn a_file_of_a_newer_version_is_refused_and_left_as_it_is() {
         assert_eq!(fs::read(&path).unwrap(), newer);
         fs::write(&path, known).unwrap();
     }
-    let index = rusqlite::Connection::open(folder.path().join(INDEX[0])).unwrap();
+    let index = rusqlite::Connection::open(folder.path().join(INDEX_FILES[0])).unwrap();
     index.pragma_update(None, "user_version", 99).unwrap();
     index.close().unwrap();
     let error = open(folder.path()).unwrap_err();
@@ -280,7 +280,7 @@ async fn ids_rise_over_restarts_with_a_clock_that_goes_back() {
         }
         log.close().await;
         if round == 2 {
-            fs::remove_file(folder.path().join(INDEX[0])).unwrap();
+            fs::remove_file(folder.path().join(INDEX_FILES[0])).unwrap();
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The embedded store passes the suite of all stores, and keeps what it was given when it is opened again.
+//! Tests of the embedded store: conformance suite, reopening, queueing and metrics.
 
 #![cfg(test)]
 
@@ -16,14 +16,14 @@ use rookery_storage_embedded::{Backend, Config, EmbeddedStore};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
-/// A store with the directory that it lives in.
-struct Lodging {
+/// A store in a temporary directory.
+struct TempStore {
     store: Arc<EmbeddedStore>,
     registry: Registry,
     directory: TempDir,
 }
 
-impl Lodging {
+impl TempStore {
     fn open(config: &Config) -> Self {
         Self::reopen(tempfile::tempdir().unwrap(), config)
     }
@@ -40,7 +40,7 @@ impl Lodging {
     }
 }
 
-impl Deref for Lodging {
+impl Deref for TempStore {
     type Target = EmbeddedStore;
 
     fn deref(&self) -> &EmbeddedStore {
@@ -88,53 +88,53 @@ async fn names(store: &EmbeddedStore) -> Vec<String> {
     data.into_iter().map(|datum| datum.name).collect()
 }
 
-rookery_storage::store_suite!(async || Lodging::open(&Config::default()));
+rookery_storage::store_suite!(async || TempStore::open(&Config::default()));
 
 #[tokio::test]
 async fn what_was_stored_is_there_when_the_store_is_opened_again() {
-    let lodging = Lodging::open(&Config::default());
-    lodging
+    let fixture = TempStore::open(&Config::default());
+    fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
         .unwrap();
-    put(&lodging, 1).await.unwrap();
-    lodging.close().await;
+    put(&fixture, 1).await.unwrap();
+    fixture.close().await;
     assert!(
-        !lodging.directory.path().join("store.db-wal").exists(),
-        "the log was moved in"
+        !fixture.directory.path().join("store.db-wal").exists(),
+        "the WAL was checkpointed"
     );
 
-    let lodging = Lodging::reopen(lodging.directory, &Config::default());
-    assert_eq!(lodging.credentials(&romeo()).await, Ok(Some(credentials())));
-    assert_eq!(names(&lodging).await, ["001"]);
+    let fixture = TempStore::reopen(fixture.directory, &Config::default());
+    assert_eq!(fixture.credentials(&romeo()).await, Ok(Some(credentials())));
+    assert_eq!(names(&fixture).await, ["001"]);
 }
 
 #[tokio::test]
 async fn a_closed_store_does_what_waits_and_refuses_the_rest() {
-    let lodging = Lodging::open(&Config::default());
-    lodging
+    let fixture = TempStore::open(&Config::default());
+    fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
         .unwrap();
-    let puts = join_all((0..100).map(|mark| put(&lodging, mark)));
-    let (written, ()) = join(puts, lodging.close()).await;
+    let puts = join_all((0..100).map(|mark| put(&fixture, mark)));
+    let (written, ()) = join(puts, fixture.close()).await;
     assert!(written.iter().all(Result::is_ok), "{written:?}");
-    let refused = put(&lodging, 100).await.unwrap_err();
+    let refused = put(&fixture, 100).await.unwrap_err();
     assert!(refused.to_string().contains("closed"), "{refused}");
     assert!(
-        lodging
+        fixture
             .registry
             .render()
             .contains("rookery_store_up{backend=\"embedded\"} 0")
     );
-    assert!(lodging.health().is_err());
-    lodging.close().await;
+    assert!(fixture.health().is_err());
+    fixture.close().await;
 }
 
 #[tokio::test]
 async fn many_at_once_are_written_in_their_order() {
-    let lodging = Lodging::open(&Config::default());
-    lodging
+    let fixture = TempStore::open(&Config::default());
+    fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
         .unwrap();
@@ -150,13 +150,13 @@ async fn many_at_once_are_written_in_their_order() {
         limit: u64::MAX,
     };
     let written =
-        join_all((0..500).map(|number| lodging.update_data(update(number), Fence::NONE))).await;
+        join_all((0..500).map(|number| fixture.update_data(update(number), Fence::NONE))).await;
     assert!(
         written
             .iter()
             .all(|written| *written == Ok(DataWritten::Done))
     );
-    let left = lodging.read_data(&romeo(), "note", None).await.unwrap();
+    let left = fixture.read_data(&romeo(), "note", None).await.unwrap();
     let left: Vec<_> = left.into_iter().map(|datum| datum.value).collect();
     assert_eq!(left, [499_u64.to_be_bytes()], "the last one stays");
 }
@@ -164,20 +164,20 @@ async fn many_at_once_are_written_in_their_order() {
 #[tokio::test]
 async fn a_full_queue_refuses_at_once_and_says_why() {
     let one = std::num::NonZeroUsize::MIN;
-    let lodging = Lodging::open(&Config {
+    let fixture = TempStore::open(&Config {
         queue: one,
         batch: one,
         ..Config::default()
     });
-    lodging
+    fixture
         .create_accounts(vec![(romeo(), credentials())])
         .await
         .unwrap();
-    let path = lodging.directory.path().join("store.db");
+    let path = fixture.directory.path().join("store.db");
     let blocker = rusqlite::Connection::open(path).unwrap();
     blocker.execute_batch("BEGIN IMMEDIATE").unwrap();
 
-    let puts = join_all((0..10).map(|mark| put(&lodging, mark)));
+    let puts = join_all((0..10).map(|mark| put(&fixture, mark)));
     let unblock = async { blocker.execute_batch("ROLLBACK").unwrap() };
     let (written, ()) = join(puts, unblock).await;
     let refused: Vec<_> = written
@@ -186,7 +186,7 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
         .collect();
     assert!(
         refused.len() >= 8,
-        "one at work, one in the queue: {written:?}"
+        "one running, one queued: {written:?}"
     );
     let words = "the store is unavailable: busy, 1 operations are already queued for the writer";
     assert!(
@@ -194,7 +194,7 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
         "{refused:?}"
     );
     assert_eq!(
-        names(&lodging).await.len() + refused.len(),
+        names(&fixture).await.len() + refused.len(),
         10,
         "exactly the others were stored"
     );
@@ -207,15 +207,15 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
 
 #[tokio::test]
 async fn operations_are_counted_and_the_size_is_known() {
-    let lodging = Lodging::open(&Config::default());
-    let created = measured(&lodging)
+    let fixture = TempStore::open(&Config::default());
+    let created = measured(&fixture)
         .create_accounts(vec![(romeo(), credentials())])
         .await;
     assert_eq!(created, Ok(vec![Created::New]));
-    assert_eq!(lodging.health(), Ok(()));
-    // The writer measures after it has answered; what it does next comes after that.
-    lodging.delete_account(&romeo()).await.unwrap();
-    let text = lodging.registry.render();
+    assert_eq!(fixture.health(), Ok(()));
+    // The writer updates its metrics after it replies. A second write ensures that the update is done.
+    fixture.delete_account(&romeo()).await.unwrap();
+    let text = fixture.registry.render();
     for line in [
         "rookery_store_up{backend=\"embedded\"} 1",
         "rookery_store_operations_total{backend=\"embedded\",operation=\"create_accounts\",result=\"ok\"} 1",
@@ -232,7 +232,7 @@ async fn operations_are_counted_and_the_size_is_known() {
     assert!(bytes >= 4096, "{bytes}");
 }
 
-fn measured(lodging: &Lodging) -> Measured<EmbeddedStore, Backend> {
-    let store = Arc::clone(&lodging.store);
-    Measured::new(store, Backend::Embedded, Duration::MAX, &lodging.registry)
+fn measured(fixture: &TempStore) -> Measured<EmbeddedStore, Backend> {
+    let store = Arc::clone(&fixture.store);
+    Measured::new(store, Backend::Embedded, Duration::MAX, &fixture.registry)
 }

@@ -1,16 +1,16 @@
-//! What the message log does on this disk, as tables in Markdown: rates and delays of appending, and pages of an account
-//! with a million rows.
+//! Message log benchmark. Prints Markdown tables of append throughput and latency on this disk, and of page queries
+//! on an account with a million rows.
 //!
-//! `cargo bench -p rookery-storage-embedded --bench message_log -- SECONDS ROWS`; the defaults are 5 and 1000000. With the
-//! word `steady` only the steady rates are measured, or one of them with `rate=MESSAGES`, with `reads` only reads of
-//! accounts that were just written, with `pages` only pages.
+//! `cargo bench -p rookery-storage-embedded --bench message_log -- SECONDS ROWS`; the defaults are 5 and 1000000.
+//! An extra argument selects one part: `open_loop` for appends at fixed rates (or one rate, with `rate=MESSAGES`),
+//! `reads` for reads of recently written accounts, or `pages` for page queries.
 #![expect(
     clippy::expect_used,
     clippy::print_stdout,
-    reason = "a benchmark that cannot be set up ends there, and prints what it has measured"
+    reason = "a benchmark prints its results, and aborts if its setup fails"
 )]
 
-mod measured;
+mod load;
 mod paging;
 mod traffic;
 
@@ -27,11 +27,11 @@ use rookery_telemetry::Registry;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use measured::{Measured, Throttle, closed, disk, millis, steady};
-use traffic::{ACCOUNTS, Traffic, account};
+use load::{RunResult, DiskProbe, closed_loop, disk, millis, open_loop};
+use traffic::{ACCOUNTS, MessageGenerator, account};
 
 fn main() {
-    // `cargo test` starts benchmarks as well, to see that they start.
+    // `cargo test` also runs benchmarks, to check that they start.
     if !std::env::args().any(|word| word == "--bench") {
         return;
     }
@@ -49,7 +49,7 @@ fn main() {
             appending(time).await;
         }
         if everything || wants("steady") {
-            steadily(time).await;
+            fixed_rates(time).await;
         }
         if everything || wants("reads") {
             reading(time).await;
@@ -60,30 +60,30 @@ fn main() {
     });
 }
 
-/// The temporary directory may be in memory, where a sync costs nothing.
+/// A directory under `target`. The system's temporary directory may be in memory, where a sync costs nothing.
 fn folder() -> TempDir {
     tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory")
 }
 
 fn open_log(path: &Path) -> Arc<EmbeddedLog> {
-    open_counting(path, &Registry::new())
+    open_with_metrics(path, &Registry::new())
 }
 
-/// With `delay=SECONDS` the index stays so far behind.
-fn open_counting(path: &Path, registry: &Registry) -> Arc<EmbeddedLog> {
+/// Opens a log with metrics in `registry`. The argument `delay=SECONDS` sets the indexing delay.
+fn open_with_metrics(path: &Path, registry: &Registry) -> Arc<EmbeddedLog> {
     let mut config = LogConfig::default();
-    config.index_delay_seconds = word("delay").unwrap_or(config.index_delay_seconds);
+    config.index_delay_seconds = argument("delay").unwrap_or(config.index_delay_seconds);
     EmbeddedLog::open(path, &config, registry).expect("a log")
 }
 
-/// What was said with `name=`.
-fn word<T: std::str::FromStr>(name: &str) -> Option<T> {
+/// The value of the command-line argument `name=VALUE`.
+fn argument<T: std::str::FromStr>(name: &str) -> Option<T> {
     std::env::args().find_map(|word| word.strip_prefix(name)?.strip_prefix('=')?.parse().ok())
 }
 
-async fn append(log: &EmbeddedLog, traffic: &Traffic) -> Option<(BareJid, RowId)> {
+async fn append(log: &EmbeddedLog, traffic: &MessageGenerator) -> Option<(BareJid, RowId)> {
     let (to, rows) = traffic.message();
-    let appended = log.append(rows).await.expect("room");
+    let appended = log.append(rows).await.expect("space");
     match appended.last() {
         Some(Appended::At(id)) => Some((to, *id)),
         _ => None,
@@ -92,19 +92,19 @@ async fn append(log: &EmbeddedLog, traffic: &Traffic) -> Option<(BareJid, RowId)
 
 async fn confirm(log: &EmbeddedLog, row: Option<(BareJid, RowId)>) {
     if let Some((to, id)) = row {
-        log.confirm(&to, vec![id]).await.expect("room");
+        log.confirm(&to, vec![id]).await.expect("space");
     }
 }
 
 async fn appending(time: Duration) {
-    head();
+    print_header();
     print("disk: write and sync", "1", &disk(time).await);
     for at_once in [1, 16, 256, 2048] {
         let folder = folder();
-        let (log, traffic) = (open_log(folder.path()), Traffic::new());
-        let run = closed(at_once, time, async || drop(append(&log, &traffic).await));
+        let (log, traffic) = (open_log(folder.path()), MessageGenerator::new());
+        let run = closed_loop(at_once, time, async || drop(append(&log, &traffic).await));
         print("log: append", &at_once.to_string(), &run.await);
-        let run = closed(at_once, time, async || {
+        let run = closed_loop(at_once, time, async || {
             confirm(&log, append(&log, &traffic).await).await;
         });
         let what = "log: append, then confirm";
@@ -115,7 +115,7 @@ async fn appending(time: Duration) {
 
 // === steady rates ===
 
-/// How often the log was synced.
+/// Number of syncs of the log so far.
 fn syncs(registry: &Registry) -> u64 {
     let text = registry.render();
     let count = text
@@ -126,21 +126,21 @@ fn syncs(registry: &Registry) -> u64 {
         .unwrap_or_default()
 }
 
-/// Each message is confirmed after it, which nobody waits for.
-async fn steadily(time: Duration) {
+/// Measures appends at fixed rates. Each message is then confirmed, which does not count towards the latency.
+async fn fixed_rates(time: Duration) {
     println!(
         "\n| messages/s | p50 ms | p99 ms | p99.9 ms | max ms | the disk meanwhile: p50 | p99 | p99.9 | alone: p50 | p99 | µs CPU/message | messages/sync |"
     );
     println!("|---|---|---|---|---|---|---|---|---|---|---|---|");
-    let rates = word("rate").map_or(vec![2500, 5000, 10_000], |rate| vec![rate]);
+    let rates = argument("rate").map_or(vec![2500, 5000, 10_000], |rate| vec![rate]);
     for rate in rates {
         let alone = disk(Duration::from_secs(2)).await.delays;
         let (folder, registry) = (folder(), Registry::new());
-        let log = open_counting(folder.path(), &registry);
-        let traffic = Traffic::new();
+        let log = open_with_metrics(folder.path(), &registry);
+        let traffic = MessageGenerator::new();
         let (appending, confirming) = (Arc::clone(&log), Arc::clone(&log));
-        let beside = Throttle::start();
-        let run = steady(
+        let beside = DiskProbe::start();
+        let run = open_loop(
             rate,
             time,
             async move || append(&appending, &traffic).await,
@@ -161,7 +161,7 @@ async fn steadily(time: Duration) {
             at(&meanwhile, 0.999),
             at(&alone, 0.5),
             at(&alone, 0.99),
-            run.spent.cpu_milliseconds * 1000 / run.messages.max(1),
+            run.usage.cpu_milliseconds * 1000 / run.messages.max(1),
             run.messages / syncs(&registry).max(1),
         );
     }
@@ -169,16 +169,16 @@ async fn steadily(time: Duration) {
 
 // === reads ===
 
-/// What an account's reads cost that has just had messages, while thousands of others have some.
+/// Measures reads of a recently written account while thousands of other accounts receive messages.
 async fn reading(time: Duration) {
-    head();
+    print_header();
     let folder = folder();
-    let (log, traffic) = (open_log(folder.path()), Rc::new(Traffic::new()));
+    let (log, traffic) = (open_log(folder.path()), Rc::new(MessageGenerator::new()));
     let (shared, others) = (Arc::clone(&log), Rc::clone(&traffic));
     let tasks = tokio::task::LocalSet::new();
     tasks.spawn_local(async move {
         let append = async move || append(&shared, &others).await;
-        steady(5000, 4 * time, append, async |_| ()).await
+        open_loop(5000, 4 * time, append, async |_| ()).await
     });
     let next = Cell::new(0);
     let recent = || {
@@ -187,11 +187,11 @@ async fn reading(time: Duration) {
     };
     let measure = async {
         tokio::time::sleep(time).await;
-        let run = closed(1, time, async || {
+        let run = closed_loop(1, time, async || {
             log.tail(&recent()).await.expect("a tail");
         });
         print("log: tail, at 5000 messages/s", "1", &run.await);
-        let run = closed(1, time, async || {
+        let run = closed_loop(1, time, async || {
             drop(log.read_owed(&recent(), None, 50).await.expect("rows"));
         });
         print("log: read_owed, at 5000 messages/s", "1", &run.await);
@@ -200,7 +200,7 @@ async fn reading(time: Duration) {
             limit: 50,
             ..PageQuery::default()
         };
-        let run = closed(1, time, async || {
+        let run = closed_loop(1, time, async || {
             drop(log.page(&recent(), page.clone()).await.expect("a page"));
         });
         print("log: page, at 5000 messages/s", "1", &run.await);
@@ -210,14 +210,14 @@ async fn reading(time: Duration) {
     log.close().await;
 }
 
-fn head() {
+fn print_header() {
     println!(
         "\n| what | callers | messages/s | rows/s | p50 ms | p99 ms | max ms | µs CPU/message | bytes/message |"
     );
     println!("|---|---|---|---|---|---|---|---|---|");
 }
 
-fn print(what: &str, callers: &str, run: &Measured) {
+fn print(what: &str, callers: &str, run: &RunResult) {
     let milliseconds = u64::try_from(run.time.as_millis())
         .unwrap_or(u64::MAX)
         .max(1);
@@ -229,7 +229,7 @@ fn print(what: &str, callers: &str, run: &Measured) {
         millis(run.delays.value_at_quantile(0.5)),
         millis(run.delays.value_at_quantile(0.99)),
         millis(run.delays.max()),
-        run.spent.cpu_milliseconds * 1000 / messages,
-        run.spent.bytes_written / messages,
+        run.usage.cpu_milliseconds * 1000 / messages,
+        run.usage.bytes_written / messages,
     );
 }

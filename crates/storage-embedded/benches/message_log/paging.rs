@@ -1,4 +1,4 @@
-//! Pages of an account with very many rows.
+//! Benchmark of page queries on a very large archive.
 
 use bytes::Bytes;
 use rookery_stanza::Jid;
@@ -10,18 +10,18 @@ use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::EmbeddedLog;
 use tokio::time::Instant;
 
-use crate::measured::{delays, micros, millis};
-use crate::traffic::{PAYLOAD, START, account};
+use crate::load::{delays, micros, millis};
+use crate::traffic::{PAYLOAD_BYTES, START, account};
 use crate::{folder, open_log};
 
-/// The correspondent that three messages were exchanged with.
-const RARE: &str = "rare@capulet.example";
+/// A correspondent with only three messages in the archive.
+const RARE_CONTACT: &str = "rare@capulet.example";
 
 async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
-    let payload = Bytes::from(vec![b'x'; PAYLOAD]);
+    let payload = Bytes::from(vec![b'x'; PAYLOAD_BYTES]);
     let message = |number: u64| {
         let with = match number {
-            number if number % (rows / 3).max(1) == 7 => format!("{RARE}/balcony"),
+            number if number % (rows / 3).max(1) == 7 => format!("{RARE_CONTACT}/balcony"),
             number => format!("friend{}@capulet.example/{}", number % 50, number % 3),
         };
         Draft {
@@ -42,7 +42,7 @@ async fn fill(log: &EmbeddedLog, rows: u64) -> Vec<RowId> {
     let mut number = 0;
     while number < rows {
         let batch = (number..rows.min(number + 4096)).map(message);
-        let appended = log.append_drafts(batch.collect()).await.expect("room");
+        let appended = log.append_drafts(batch.collect()).await.expect("space");
         number += appended.len() as u64;
         ids.extend(appended.iter().filter_map(|appended| match appended {
             Appended::At(id) => Some(*id),
@@ -83,14 +83,14 @@ fn queries(rows: u64, middle: Option<RowId>) -> [(&'static str, PageQuery); 9] {
     };
     let mut by_time = page("", None, End::Oldest);
     by_time.filter.start = Some(START + rows * 500);
-    let rare = format!("{RARE}/balcony");
+    let rare = format!("{RARE_CONTACT}/balcony");
     let friend = "friend7@capulet.example";
     [
         ("the last", page("", None, End::Newest)),
         ("the first", page("", None, End::Oldest)),
         ("in the middle, after an id", page("", middle, End::Oldest)),
         ("from a time on", by_time),
-        ("with somebody rare", page(RARE, None, End::Oldest)),
+        ("with somebody rare", page(RARE_CONTACT, None, End::Oldest)),
         (
             "with somebody rare, full address",
             page(&rare, None, End::Newest),

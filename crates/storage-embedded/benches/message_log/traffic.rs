@@ -1,4 +1,4 @@
-//! Messages between many accounts.
+//! Generator of messages between many accounts.
 
 use std::cell::{Cell, RefCell};
 
@@ -7,15 +7,15 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::message_log::{IngressId, LogWriter, NewMessage, NewRow, Purpose};
 use tokio::time::Instant;
 
-/// Accounts that messages are spread over.
+/// Number of accounts that exchange messages.
 pub(crate) const ACCOUNTS: u64 = 10_000;
-/// Bytes of a message.
-pub(crate) const PAYLOAD: usize = 300;
-/// When the first message is received.
+/// Payload size in bytes.
+pub(crate) const PAYLOAD_BYTES: usize = 300;
+/// Receive time of the first message.
 pub(crate) const START: u64 = 1_700_000_000_000;
 
-/// Messages between accounts, each with two rows.
-pub(crate) struct Traffic {
+/// Generates messages between accounts, with two rows per message.
+pub(crate) struct MessageGenerator {
     accounts: Vec<BareJid>,
     addresses: Vec<Jid>,
     next: Cell<u64>,
@@ -24,7 +24,7 @@ pub(crate) struct Traffic {
     begun: Instant,
 }
 
-impl Traffic {
+impl MessageGenerator {
     pub(crate) fn new() -> Self {
         let accounts: Vec<BareJid> = (0..ACCOUNTS).map(account).collect();
         let address = |account: &BareJid| account.with_resource("phone").expect("a resource");
@@ -33,7 +33,7 @@ impl Traffic {
             accounts,
             next: Cell::new(0),
             writer: RefCell::default(),
-            payload: vec![b'x'; PAYLOAD].into(),
+            payload: vec![b'x'; PAYLOAD_BYTES].into(),
             begun: Instant::now(),
         }
     }
@@ -49,7 +49,7 @@ impl Traffic {
         )
     }
 
-    /// The next message, with a row for its sender and one that its recipient is owed.
+    /// The next message: an archive row for the sender and an owed row for the recipient.
     pub(crate) fn message(&self) -> (BareJid, Vec<NewRow>) {
         let (number, from, to) = self.pair();
         let received = self.begun.elapsed().as_millis();
@@ -66,7 +66,7 @@ impl Traffic {
                 payload: self.payload.clone(),
             };
             let account = self.accounts.get(of).expect("an account").clone();
-            // One writer for all logs: its ids rise in each of them.
+            // One writer serves all logs, so ids increase within each log.
             self.writer.borrow_mut().row(account, message)
         };
         let rows = vec![
@@ -77,7 +77,7 @@ impl Traffic {
     }
 }
 
-/// One of the accounts.
+/// The account with this number.
 pub(crate) fn account(number: u64) -> BareJid {
     BareJid::parse(&format!("user{number}@montague.example")).expect("a valid address")
 }

@@ -163,7 +163,7 @@ mod tests {
 
     use super::*;
 
-    fn says(registry: &Registry, line: &str) {
+    fn assert_metric(registry: &Registry, line: &str) {
         let text = registry.render();
         assert!(
             text.lines().any(|one| one == line),
@@ -179,14 +179,14 @@ mod tests {
         health.set(Err(&full));
         health.set(Err(&full));
         assert_eq!(health.check(), Err(full.error));
-        says(&registry, "rookery_message_log_up{part=\"log\"} 0");
-        says(
+        assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 0");
+        assert_metric(
             &registry,
             "rookery_message_log_failures_total{reason=\"full\"} 2",
         );
         health.set(Ok(()));
         assert_eq!(health.check(), Ok(()));
-        says(&registry, "rookery_message_log_up{part=\"log\"} 1");
+        assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 1");
     }
 
     #[test]
@@ -197,10 +197,10 @@ mod tests {
         assert_eq!(health.check(), Ok(()));
         health.state.lock().writing = Instant::now().checked_sub(STALL_TIMEOUT);
         assert!(health.check().is_err());
-        says(&registry, "rookery_message_log_writing_seconds 10");
-        says(&registry, "rookery_message_log_up{part=\"log\"} 0");
+        assert_metric(&registry, "rookery_message_log_writing_seconds 10");
+        assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 0");
         health.set(Ok(()));
         assert_eq!(health.check(), Ok(()));
-        says(&registry, "rookery_message_log_up{part=\"log\"} 1");
+        assert_metric(&registry, "rookery_message_log_up{part=\"log\"} 1");
     }
 }

@@ -147,7 +147,7 @@ mod tests {
     }
 
     fn write_queue(jobs: usize) -> (Arc<WriteQueue>, JobReceiver<(Job, QueuePermit)>) {
-        let waiting = Registry::new().gauge("message_log_queue_writes", "How many?");
+        let waiting = Registry::new().gauge("message_log_queue_writes", "Queued jobs.");
         WriteQueue::new(jobs, 1 << 20, waiting)
     }
 

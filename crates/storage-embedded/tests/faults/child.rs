@@ -1,4 +1,4 @@
-//! Starting this program again: a test of it that is ignored, as a process of its own.
+//! Runs an ignored test of this binary as a child process.
 
 use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
@@ -7,33 +7,33 @@ use std::process::{Child, ChildStdout, Command, Stdio};
 
 use rookery_storage_embedded::{Config, Durability};
 
-/// Where the child's store lies.
-const STORE: &str = "ROOKERY_TEST_STORE";
-/// Set when the child must not sync.
-const UNSYNCED: &str = "ROOKERY_TEST_UNSYNCED";
+/// Environment variable with the path of the child's store.
+const STORE_VAR: &str = "ROOKERY_TEST_STORE";
+/// Environment variable that disables syncing in the child.
+const UNSYNCED_VAR: &str = "ROOKERY_TEST_UNSYNCED";
 
-/// The command that runs one ignored test of this program on the store at `store`.
+/// The command that runs one ignored test of this binary on the store at `store`.
 pub(crate) fn command(test: &str, store: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
         .args(["--exact", test, "--ignored", "--nocapture"])
-        .env(STORE, store);
+        .env(STORE_VAR, store);
     command
 }
 
-/// Makes the child confirm what is not synced.
+/// Makes the child confirm writes without syncing them.
 pub(crate) fn without_sync(command: &mut Command) -> &mut Command {
-    command.env(UNSYNCED, "1")
+    command.env(UNSYNCED_VAR, "1")
 }
 
-/// In the child: the path of the store; nothing when a person runs the ignored tests.
+/// In the child: the path of the store. `None` if the ignored tests are run by hand.
 pub(crate) fn store() -> Option<PathBuf> {
-    std::env::var_os(STORE).map(PathBuf::from)
+    std::env::var_os(STORE_VAR).map(PathBuf::from)
 }
 
 /// In the child: the configuration of the store.
 pub(crate) fn config() -> Config {
-    let unsynced = std::env::var_os(UNSYNCED).is_some();
+    let unsynced = std::env::var_os(UNSYNCED_VAR).is_some();
     let durability = if unsynced {
         Durability::Unsynced
     } else {
@@ -45,13 +45,13 @@ pub(crate) fn config() -> Config {
     }
 }
 
-/// A child that writes lines, and is killed.
-pub(crate) struct Doomed {
+/// A child process whose output is read until the test kills it.
+pub(crate) struct KillableChild {
     child: Child,
     lines: BufReader<ChildStdout>,
 }
 
-impl Doomed {
+impl KillableChild {
     pub(crate) fn start(command: &mut Command) -> Self {
         let mut child = command
             .stdin(Stdio::null())
@@ -62,8 +62,8 @@ impl Doomed {
         Self { child, lines }
     }
 
-    /// Waits for this many lines, kills the child with `SIGKILL`, and gives everything that it wrote
-    /// until then. A line that was cut off is left out.
+    /// Waits for this many lines, kills the child with `SIGKILL`, and returns all its output
+    /// except an incomplete last line.
     pub(crate) fn kill_after(mut self, lines: usize) -> String {
         let mut text = String::new();
         for _ in 0..lines {

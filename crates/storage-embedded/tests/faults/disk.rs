@@ -1,6 +1,6 @@
-//! A disk that is full, and one that cannot be written.
+//! Tests with a full disk and a read-only disk.
 //!
-//! Each test runs in a process with mounts of its own, and a small file system in memory as its disk.
+//! Each test runs in its own mount namespace, with a small tmpfs as its disk.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -19,7 +19,7 @@ use rookery_telemetry::Registry;
 use crate::child;
 use crate::workload::{check_file, credentials, notes, text, write};
 
-/// Runs an ignored test of this file in a process with a disk of this size, and waits for its success.
+/// Runs an ignored test of this file in a child process with a disk of this size, and asserts that it passes.
 fn run_on_a_disk(test: &str, size: &str) {
     let directory = tempfile::tempdir().unwrap();
     let child = child::command(&format!("disk::{test}"), directory.path().join("store.db"));
@@ -76,7 +76,7 @@ fn a_disk_that_cannot_be_written_is_named_at_the_start() {
 }
 
 #[tokio::test]
-#[ignore = "needs a disk of its own, which another test gives it"]
+#[ignore = "run by another test, which provides its disk"]
 async fn fills_the_disk() {
     let Some(path) = child::store() else { return };
     let registry = Registry::new();
@@ -103,14 +103,14 @@ async fn fills_the_disk() {
             .render()
             .contains("rookery_store_up{backend=\"embedded\"} 0")
     );
-    assert!(stored.len() > 100, "{} is not much", stored.len());
+    assert!(stored.len() > 100, "too few writes: {}", stored.len());
     assert_eq!(
         notes(&store, &romeo).await,
         stored,
-        "reading goes on, and finds what was confirmed"
+        "reads still work and return the confirmed writes"
     );
 
-    // With room the store recovers by itself; there is no event for that to wait for.
+    // The store recovers by itself once there is space. No event signals that, so poll.
     fs::remove_file(ballast).unwrap();
     while store.health().is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -122,13 +122,13 @@ async fn fills_the_disk() {
 
     let store = open(&path, &Registry::new()).await;
     let read = notes(&store, &romeo).await;
-    assert!(read == stored, "exactly what was confirmed is there");
+    assert!(read == stored, "only the confirmed writes exist");
     store.close().await;
     check_file(&path);
 }
 
 #[tokio::test]
-#[ignore = "needs a disk of its own, which another test gives it"]
+#[ignore = "run by another test, which provides its disk"]
 async fn finds_the_disk_read_only() {
     let Some(path) = child::store() else { return };
     open(&path, &Registry::new()).await.close().await;
@@ -149,7 +149,7 @@ async fn finds_the_disk_read_only() {
 }
 
 #[tokio::test]
-#[ignore = "needs a disk of its own, which another test gives it"]
+#[ignore = "run by another test, which provides its disk"]
 async fn fills_the_disk_with_messages() {
     let Some(path) = child::store() else { return };
     let folder = path.parent().unwrap();
@@ -183,9 +183,9 @@ async fn fills_the_disk_with_messages() {
     let counted = "rookery_message_log_failures_total{reason=\"full\"} ";
     let counted = lines.find_map(|line| line.strip_prefix(counted));
     assert!(counted.is_some_and(|count| count != "0"), "{text}");
-    assert!(appended.len() > 100, "{} is not much", appended.len());
+    assert!(appended.len() > 100, "too few writes: {}", appended.len());
 
-    // With room the log recovers by itself; there is no event for that to wait for.
+    // The log recovers by itself once there is space. No event signals that, so poll.
     fs::remove_file(ballast).unwrap();
     while log.health().is_err() {
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -197,18 +197,18 @@ async fn fills_the_disk_with_messages() {
     appended.push(u64::MAX >> 1);
     assert!(
         marks(&log).await == appended,
-        "exactly what was confirmed is there"
+        "only the confirmed writes exist"
     );
     log.close().await;
     let log = EmbeddedLog::open(folder, &config, &Registry::new()).unwrap();
     assert!(
         marks(&log).await == appended,
-        "exactly what was confirmed is there"
+        "only the confirmed writes exist"
     );
     log.close().await;
 }
 
-/// A message for an archive, of a size of its own.
+/// An archive message whose size depends on `mark`.
 fn archived(mark: u64) -> Draft {
     Draft {
         ingress: IngressId {
@@ -225,13 +225,13 @@ fn archived(mark: u64) -> Draft {
     }
 }
 
-/// The marks of all messages that are there.
+/// The marks of all archived messages.
 async fn marks(log: &EmbeddedLog) -> Vec<u64> {
     let (mut marks, mut query) = (Vec::new(), PageQuery::default());
     query.limit = 1000;
     loop {
         let PageResult::Page(page) = log.page(&romeo(), query.clone()).await.unwrap() else {
-            panic!("a page that begins nowhere");
+            panic!("unknown page cursor");
         };
         for row in &page.rows {
             assert_eq!(row.payload, text(row.ingress.count));

@@ -1,22 +1,22 @@
-//! `kill -9` at any moment leaves a store that opens and holds everything that was confirmed.
+//! Tests that after `kill -9` at any moment the store opens and has every confirmed write.
 
 use rookery_storage_embedded::{Config, EmbeddedStore};
 use rookery_telemetry::Registry;
 
-use crate::child::{self, Doomed};
-use crate::workload::{self, Confirmed};
+use crate::child::{self, KillableChild};
+use crate::workload::{self, ConfirmedWrites};
 
-/// How often the process is killed.
+/// Number of times that the process is killed.
 const ROUNDS: usize = 20;
 
 #[tokio::test]
 async fn everything_confirmed_survives_kill_9_at_any_moment() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.db");
-    let mut confirmed = Confirmed::default();
+    let mut confirmed = ConfirmedWrites::default();
     for round in 0..ROUNDS {
-        let child = Doomed::start(&mut child::command(workload::WRITER, &path));
-        // The moment of the kill differs from round to round, and with what the machine does.
+        let child = KillableChild::start(&mut child::command(workload::CHILD_TEST, &path));
+        // The moment of the kill varies with the round and with the machine's load.
         confirmed.add(&child.kill_after(5 + round * 37 % 500));
         let store = EmbeddedStore::open(&path, &Config::default(), &Registry::new()).unwrap();
         let missing = confirmed.missing_from(&store).await;
@@ -26,7 +26,7 @@ async fn everything_confirmed_survives_kill_9_at_any_moment() {
     }
     assert!(
         confirmed.count() > ROUNDS * 100,
-        "{} is not much",
+        "too few writes: {}",
         confirmed.count()
     );
 }

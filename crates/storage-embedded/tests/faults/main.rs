@@ -1,7 +1,7 @@
-//! What befalls the machine: a process is killed, power fails, the disk is full or cannot be written.
+//! Fault injection tests: killed process, power loss, full disk and read-only disk.
 //!
-//! The tests start this program again as a process of its own (`child.rs`), let it work on a store
-//! (`workload.rs`), end it in a way of their own, and look at what is left.
+//! Each test starts this binary as a child process (`child.rs`) that writes to a store
+//! (`workload.rs`), injects its fault, and checks the store.
 
 #![cfg(test)]
 

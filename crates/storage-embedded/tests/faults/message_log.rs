@@ -1,5 +1,7 @@
-//! `kill -9` or a loss of power at any moment leaves a message log that opens, holds every message that was confirmed
-//! once, under the id that it was confirmed with and in order, and owes what nobody has confirmed.
+//! Crash tests for the message log: `kill -9` or power loss at any moment.
+//!
+//! The log must open and hold every acknowledged message once, in order and under its acknowledged id. Rows whose
+//! delivery was not confirmed must still be owed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
@@ -20,33 +22,33 @@ use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError};
 use rookery_telemetry::Registry;
 use rookery_testkit::{Disk, Survivors};
 
-use crate::child::{self, Doomed};
+use crate::child::{self, KillableChild};
 
-/// The name of the test that is the child's work.
-const CHILD: &str = "message_log::appends_and_confirms_until_it_is_killed";
-/// Accounts, each of which writes to the next.
+/// Name of the ignored test that the child runs.
+const CHILD_TEST: &str = "message_log::appends_and_confirms_until_it_is_killed";
+/// Number of accounts. Each sends messages to the next.
 const ACCOUNTS: u64 = 8;
-/// How many rows an archive may keep.
-const KEPT: usize = 100;
-/// How often a process is killed, or power fails.
+/// Retention limit for the rows of an archive.
+const RETAINED_ROWS: usize = 100;
+/// Number of kills or power losses per test.
 const ROUNDS: usize = 12;
-/// More messages than one process can send.
-const MOST: u64 = 100_000;
-/// When the first message is received.
+/// More messages than one child process can send.
+const MARKS_PER_EPOCH: u64 = 100_000;
+/// Receive time of the first message.
 const START: u64 = 1_700_000_000_000;
-/// Two hours, in milliseconds: what was received before them is not remembered.
-const LATER: u64 = 2 * 60 * 60 * 1000;
+/// Two hours, in milliseconds. Older messages are no longer deduplicated.
+const TWO_HOURS: u64 = 2 * 60 * 60 * 1000;
 
 fn account(number: u64) -> BareJid {
     BareJid::parse(&format!("user{}@montague.example", number % ACCOUNTS)).unwrap()
 }
 
-fn full(number: u64) -> Jid {
+fn full_jid(number: u64) -> Jid {
     account(number).with_resource("orchard").unwrap()
 }
 
 fn open(path: &Path) -> Result<std::sync::Arc<EmbeddedLog>, OpenError> {
-    // Small segments, so that they are turned over, given up, and emptied.
+    // Small segments force rotation, deletion and compaction.
     let config = LogConfig {
         segment_bytes: NonZeroU32::new(512 << 10).unwrap(),
         index_delay_seconds: 1,
@@ -58,7 +60,7 @@ fn open(path: &Path) -> Result<std::sync::Arc<EmbeddedLog>, OpenError> {
     EmbeddedLog::open(path, &config, &Registry::new())
 }
 
-/// A payload of a size of its own that can be told by its sender and mark.
+/// A payload of varying size that identifies its sender and mark.
 fn payload(sender: u64, mark: u64) -> Bytes {
     let length = usize::try_from(mark.wrapping_mul(2_654_435_761) % 3000).unwrap();
     let mut text = format!("{sender} {mark} ").into_bytes();
@@ -78,7 +80,7 @@ fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
         payload: payload(sender, mark),
         account: account(of),
         epoch: epochs[usize::try_from(of % ACCOUNTS).unwrap()],
-        with: full(with),
+        with: full_jid(with),
         purpose,
     };
     let owed = Purpose::Both(vec!["orchard".to_owned()]);
@@ -88,7 +90,7 @@ fn message(sender: u64, mark: u64, epochs: &[u64]) -> [Draft; 2] {
     ]
 }
 
-/// Everything that an account is owed.
+/// All owed rows of an account.
 async fn all_owed(log: &EmbeddedLog, account: &BareJid) -> Vec<Row> {
     let mut owed: Vec<Row> = Vec::new();
     loop {
@@ -111,7 +113,7 @@ async fn page(log: &EmbeddedLog, account: &BareJid, query: PageQuery) -> Page {
 // === the child ===
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "the work of a process that other tests start and kill"]
+#[ignore = "child process that other tests start and kill"]
 async fn appends_and_confirms_until_it_is_killed() {
     let Some(path) = child::store() else { return };
     let log = open(&path).unwrap();
@@ -120,10 +122,10 @@ async fn appends_and_confirms_until_it_is_killed() {
         epochs.push(take_over(&log, number).await);
     }
     println!();
-    join_all((0..ACCOUNTS).map(|number| live(&log, number, &epochs))).await;
+    join_all((0..ACCOUNTS).map(|number| run_account(&log, number, &epochs))).await;
 }
 
-/// Becomes the home of an account after whoever was.
+/// Takes over an account's log with the next epoch.
 async fn take_over(log: &EmbeddedLog, number: u64) -> u64 {
     let epoch = match log.open(&account(number), 0).await.unwrap() {
         Opened::Fenced { epoch } => epoch + 1,
@@ -134,22 +136,22 @@ async fn take_over(log: &EmbeddedLog, number: u64) -> u64 {
     epoch
 }
 
-/// The life of one account, for ever.
-async fn live(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
+/// Runs one account's workload until the process is killed.
+async fn run_account(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
     let own = account(number);
-    // Nobody knows what became of the message after the last one that is there, nor whether its sender was told
-    // of the last.
+    // The previous child may have died before the last stored message was acknowledged, or while appending the
+    // next one.
     let query = PageQuery {
         end: End::Newest,
-        limit: KEPT,
+        limit: RETAINED_ROWS,
         ..PageQuery::default()
     };
     let newest = page(log, &own, query).await.rows;
     let sent = newest.iter().filter(|row| row.ingress.session == number);
-    // When others have written so much that nothing of his is left, his messages may be forgotten as well: he begins
-    // with a number above all that were before.
+    // If retention has removed all messages that this account sent, their ingress ids may be forgotten too. Then
+    // start above all earlier marks.
     let last = sent.map(|row| row.ingress.count).max();
-    let first = last.unwrap_or(epochs[usize::try_from(number).unwrap()] * MOST);
+    let first = last.unwrap_or(epochs[usize::try_from(number).unwrap()] * MARKS_PER_EPOCH);
     for mark in first.. {
         let message = message(number, mark, epochs);
         let appended = log.append_drafts(message.into()).await.unwrap();
@@ -166,17 +168,17 @@ async fn live(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
         }
         if mark.is_multiple_of(40) {
             let retention = Retention {
-                rows: KEPT,
-                ..Retention::forever(START + mark + LATER)
+                rows: RETAINED_ROWS,
+                ..Retention::forever(START + mark + TWO_HOURS)
             };
             while log.trim(&own, retention, 50).await.unwrap().more {}
-            come_and_go(log, number, epochs).await;
+            fill_and_erase_guest(log, number, epochs).await;
         }
     }
 }
 
-/// The life of a guest: what is left of him is overwritten among the records of others.
-async fn come_and_go(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
+/// Fills and erases a guest account's log, so that its records are overwritten among those of other accounts.
+async fn fill_and_erase_guest(log: &EmbeddedLog, number: u64, epochs: &[u64]) {
     let guest = BareJid::parse(&format!("guest{number}@montague.example")).unwrap();
     let messages = (1..20).map(|mark| {
         let [mut message, _] = message(number, mark, epochs);
@@ -196,7 +198,7 @@ fn id(appended: &Appended) -> RowId {
     }
 }
 
-/// Confirms what an account is owed, but for the last few.
+/// Confirms an account's owed rows, except the last few.
 async fn confirm(log: &EmbeddedLog, number: u64) {
     let owed = log.read_owed(&account(number), None, 20).await.unwrap();
     let rows: Vec<RowId> = owed.iter().rev().skip(3).map(|row| row.id).collect();
@@ -208,18 +210,18 @@ async fn confirm(log: &EmbeddedLog, number: u64) {
 
 // === the parent ===
 
-/// What children have confirmed.
+/// Operations that the child processes reported as acknowledged.
 #[derive(Debug, Default)]
-struct Promised {
+struct AckedOperations {
     /// By account: the id of each row, with the sender and mark of its message.
     appended: BTreeMap<u64, BTreeMap<RowId, (u64, u64)>>,
-    /// Rows that may not be owed any more.
+    /// Rows whose confirmation has started, so they may no longer be owed.
     confirming: BTreeSet<RowId>,
     epochs: BTreeMap<u64, u64>,
 }
 
-impl Promised {
-    /// Adds what a child wrote.
+impl AckedOperations {
+    /// Parses a child's output and records its operations.
     fn add(&mut self, lines: &str) {
         for line in lines.lines() {
             let words: Vec<&str> = line.split(' ').collect();
@@ -238,7 +240,7 @@ impl Promised {
                     promise(sender + 1, row(4));
                 }
                 "confirming" => drop(self.confirming.insert(row(2))),
-                // What the test framework says about the child.
+                // Output of the test harness.
                 _ => {}
             }
         }
@@ -248,12 +250,12 @@ impl Promised {
         self.appended.values().map(BTreeMap::len).sum()
     }
 
-    /// What does not hold; one line for each.
-    async fn broken_by(&self, log: &EmbeddedLog) -> Vec<String> {
+    /// Checks the log against the acknowledged operations. Returns one line per violation.
+    async fn violations(&self, log: &EmbeddedLog) -> Vec<String> {
         let mut broken = Vec::new();
         for (number, epoch) in &self.epochs {
             let opened = log.open(&account(*number), epoch - 1).await.unwrap();
-            // The last child may have been killed before it told of a later one.
+            // The last child may have been killed before it reported a later epoch.
             if !matches!(opened, Opened::Fenced { epoch: now } if now >= *epoch) {
                 broken.push(format!(
                     "account {number} was opened with {epoch}: {opened:?}"
@@ -271,11 +273,11 @@ impl Promised {
             broken.extend(check_rows(*number, &owed));
             let archived: BTreeSet<RowId> = archive.iter().map(|row| row.id).collect();
             let owed: BTreeSet<RowId> = owed.iter().map(|row| row.id).collect();
-            // A child may have appended a few more than it could tell of.
+            // A child may have appended a few more rows than it reported.
             let newest = rows
                 .keys()
                 .rev()
-                .take(KEPT - 4 * usize::try_from(ACCOUNTS).unwrap());
+                .take(RETAINED_ROWS - 4 * usize::try_from(ACCOUNTS).unwrap());
             let lost = newest.filter(|id| !archived.contains(*id));
             broken.extend(lost.map(|id| format!("{id} of {number} is not in the archive")));
             let received = rows.iter().filter(|(_, (sender, _))| sender != number);
@@ -287,21 +289,21 @@ impl Promised {
         broken
     }
 
-    /// Messages that are there under another id than they were confirmed with.
+    /// Reports messages that are stored under an id other than the acknowledged one.
     fn under_two_ids(&self, number: u64, archive: &[Row]) -> Vec<String> {
         let rows = &self.appended[&number];
         let ids: BTreeMap<(u64, u64), RowId> =
             rows.iter().map(|(id, message)| (*message, *id)).collect();
         let other = archive.iter().filter(|row| {
-            let promised = ids.get(&(row.ingress.session, row.ingress.count));
-            promised.is_some_and(|id| *id != row.id)
+            let acked = ids.get(&(row.ingress.session, row.ingress.count));
+            acked.is_some_and(|id| *id != row.id)
         });
-        let told = |row: &Row| format!("{:?} of {number} is at {} as well", row.ingress, row.id);
-        other.map(told).collect()
+        let describe = |row: &Row| format!("{:?} of {number} is at {} as well", row.ingress, row.id);
+        other.map(describe).collect()
     }
 }
 
-/// Rows come in order, each message once and whole, and those of one sender as he sent them.
+/// Checks that rows are sorted, unique and intact, and that each sender's messages are in sending order.
 fn check_rows(number: u64, rows: &[Row]) -> Vec<String> {
     let mut broken = Vec::new();
     if !rows.is_sorted_by(|one, next| one.id < next.id) {
@@ -323,7 +325,7 @@ fn check_rows(number: u64, rows: &[Row]) -> Vec<String> {
     broken
 }
 
-/// Checks the closed index: its structure, and what it counts.
+/// Checks the integrity and the row counts of the closed index.
 fn check_index(folder: &Path) {
     let connection = rusqlite::Connection::open(folder.join("messages.db")).unwrap();
     let text = |sql: &str| connection.query_row(sql, [], |row| row.get::<_, String>(0));
@@ -348,25 +350,25 @@ fn segments(folder: &Path) -> usize {
 #[tokio::test]
 async fn every_message_confirmed_survives_kill_9_at_any_moment() {
     let directory = tempfile::tempdir().unwrap();
-    let mut promised = Promised::default();
+    let mut acked = AckedOperations::default();
     for round in 0..ROUNDS {
-        let child = Doomed::start(&mut child::command(CHILD, directory.path()));
-        promised.add(&child.kill_after(20 + round * 367 % 1700));
+        let child = KillableChild::start(&mut child::command(CHILD_TEST, directory.path()));
+        acked.add(&child.kill_after(20 + round * 367 % 1700));
         let log = open(directory.path()).unwrap();
-        let broken = promised.broken_by(&log).await;
+        let broken = acked.violations(&log).await;
         assert!(broken.is_empty(), "round {round}: {broken:#?}");
         log.close().await;
         check_index(directory.path());
     }
     assert!(
-        promised.count() > ROUNDS * 100,
-        "{} is not much",
-        promised.count()
+        acked.count() > ROUNDS * 100,
+        "too few writes: {}",
+        acked.count()
     );
 }
 
-fn on(disk: &Disk) -> Command {
-    let mut command = child::command(CHILD, disk.seen());
+fn child_command(disk: &Disk) -> Command {
+    let mut command = child::command(CHILD_TEST, disk.seen());
     command.envs(disk.environment());
     command
 }
@@ -374,10 +376,10 @@ fn on(disk: &Disk) -> Command {
 #[tokio::test]
 async fn every_message_confirmed_survives_a_loss_of_power() {
     let disk = Disk::new().unwrap();
-    let mut promised = Promised::default();
+    let mut acked = AckedOperations::default();
     for round in 0..ROUNDS {
-        let child = Doomed::start(&mut on(&disk));
-        promised.add(&child.kill_after(20 + round * 367 % 1700));
+        let child = KillableChild::start(&mut child_command(&disk));
+        acked.add(&child.kill_after(20 + round * 367 % 1700));
         let survivors = match round % 2 {
             0 => Survivors::None,
             _ => Survivors::Any {
@@ -387,7 +389,7 @@ async fn every_message_confirmed_survives_a_loss_of_power() {
         disk.lose_power(survivors).unwrap();
         let log = open(&disk.seen());
         let log = log.unwrap_or_else(|error| panic!("round {round}, {survivors:?}: {error}"));
-        let broken = promised.broken_by(&log).await;
+        let broken = acked.violations(&log).await;
         assert!(
             broken.is_empty(),
             "round {round}, {survivors:?}: {broken:#?}"
@@ -397,16 +399,16 @@ async fn every_message_confirmed_survives_a_loss_of_power() {
         disk.sync().unwrap();
     }
     assert!(
-        promised.count() > ROUNDS * 100,
-        "{} is not much",
-        promised.count()
+        acked.count() > ROUNDS * 100,
+        "too few writes: {}",
+        acked.count()
     );
-    // Few rows are left, and in the end most segments are given up; there is no event for that to wait for.
+    // Few rows remain, so most segments are eventually deleted. No event signals that, so poll.
     let log = open(&disk.seen()).unwrap();
     while 2 * segments(&disk.seen()) > last_segment(&disk.seen()) {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    let broken = promised.broken_by(&log).await;
+    let broken = acked.violations(&log).await;
     assert!(broken.is_empty(), "{broken:#?}");
     log.close().await;
     check_index(&disk.seen());
@@ -426,21 +428,21 @@ fn last_segment(folder: &Path) -> usize {
     names.filter_map(number).max().unwrap()
 }
 
-/// The test above would notice if nothing were synced: here nothing is, and it does.
+/// Negative control for the test above: without syncs, the checks must detect lost messages.
 #[tokio::test]
 async fn without_syncs_a_loss_of_power_costs_messages() {
     let disk = Disk::new().unwrap().lying("");
     open(&disk.seen()).unwrap().close().await;
     disk.sync().unwrap();
-    let child = Doomed::start(&mut on(&disk));
-    let mut promised = Promised::default();
-    promised.add(&child.kill_after(1000));
+    let child = KillableChild::start(&mut child_command(&disk));
+    let mut acked = AckedOperations::default();
+    acked.add(&child.kill_after(1000));
     disk.lose_power(Survivors::None).unwrap();
     let log = open(&disk.seen()).unwrap();
-    let broken = promised.broken_by(&log).await;
+    let broken = acked.violations(&log).await;
     assert!(
         !broken.is_empty(),
         "all of {} rows are there",
-        promised.count()
+        acked.count()
     );
 }

@@ -1,4 +1,4 @@
-//! A loss of power leaves a store that opens and holds everything that was confirmed.
+//! Tests that after a power loss the store opens and has every confirmed write.
 
 use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
@@ -8,19 +8,19 @@ use rookery_storage_embedded::{Config, EmbeddedStore};
 use rookery_telemetry::Registry;
 use rookery_testkit::{Disk, Survivors};
 
-use crate::child::{self, Doomed};
-use crate::workload::{self, Confirmed};
+use crate::child::{self, KillableChild};
+use crate::workload::{self, ConfirmedWrites};
 
-/// How often power fails.
+/// Number of power losses.
 const ROUNDS: usize = 16;
 
 fn path(disk: &Disk) -> PathBuf {
     disk.seen().join("store.db")
 }
 
-/// The child, on this disk.
+/// The command that runs the child on this disk.
 fn command(disk: &Disk) -> Command {
-    let mut command = child::command(workload::WRITER, path(disk));
+    let mut command = child::command(workload::CHILD_TEST, path(disk));
     command.envs(disk.environment());
     command
 }
@@ -28,9 +28,9 @@ fn command(disk: &Disk) -> Command {
 #[tokio::test]
 async fn everything_confirmed_survives_a_loss_of_power() {
     let disk = Disk::new().unwrap();
-    let mut confirmed = Confirmed::default();
+    let mut confirmed = ConfirmedWrites::default();
     for round in 0..ROUNDS {
-        let child = Doomed::start(&mut command(&disk));
+        let child = KillableChild::start(&mut command(&disk));
         confirmed.add(&child.kill_after(5 + round * 151 % 1500));
         let survivors = match round % 2 {
             0 => Survivors::None,
@@ -52,12 +52,12 @@ async fn everything_confirmed_survives_a_loss_of_power() {
     }
     assert!(
         confirmed.count() > ROUNDS * 100,
-        "{} is not much",
+        "too few writes: {}",
         confirmed.count()
     );
 }
 
-/// The test above would notice if syncs were missing: here they are, and it does.
+/// Negative control for the test above: without syncs, the checks must detect lost writes.
 #[tokio::test]
 async fn without_syncs_a_loss_of_power_is_noticed() {
     let disk = Disk::new().unwrap();
@@ -65,8 +65,8 @@ async fn without_syncs_a_loss_of_power_is_noticed() {
     store.close().await;
     disk.sync().unwrap();
 
-    let child = Doomed::start(child::without_sync(&mut command(&disk)));
-    let mut confirmed = Confirmed::default();
+    let child = KillableChild::start(child::without_sync(&mut command(&disk)));
+    let mut confirmed = ConfirmedWrites::default();
     confirmed.add(&child.kill_after(500));
     disk.lose_power(Survivors::None).unwrap();
     let store = EmbeddedStore::open(&path(&disk), &Config::default(), &Registry::new()).unwrap();

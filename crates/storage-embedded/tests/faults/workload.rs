@@ -1,4 +1,4 @@
-//! What the child writes and confirms, and whether a store still holds it.
+//! The child's write workload, and the check that a store still has the confirmed writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,21 +14,21 @@ use rookery_telemetry::Registry;
 
 use crate::child;
 
-/// The name of the test that is the child's work.
-pub(crate) const WRITER: &str = "workload::writes_and_confirms_until_it_is_killed";
-/// Accounts that the child writes for, all at once.
+/// Name of the ignored test that the child runs.
+pub(crate) const CHILD_TEST: &str = "workload::writes_and_confirms_until_it_is_killed";
+/// Number of accounts that the child writes to concurrently.
 const ACCOUNTS: usize = 8;
-/// The kind of record that it writes most.
+/// The record kind of most writes.
 const NOTE: &str = "note";
 
-/// What a child has confirmed, by account.
+/// Writes that the child reported as confirmed, by account.
 #[derive(Debug, Default)]
-pub(crate) struct Confirmed {
-    /// The marks of its notes.
+pub(crate) struct ConfirmedWrites {
+    /// Marks of the written notes.
     written: BTreeMap<String, BTreeSet<u64>>,
-    /// Up to where notes may be gone, since their removal was begun.
+    /// Highest mark whose removal has started. Notes up to it may be missing.
     removing: BTreeMap<String, u64>,
-    /// Up to where notes are gone.
+    /// Highest mark whose removal was confirmed.
     removed: BTreeMap<String, u64>,
     /// The roster's version.
     roster: BTreeMap<String, u64>,
@@ -53,7 +53,7 @@ pub(crate) fn credentials() -> Credentials {
     }
 }
 
-/// A text of a size of its own that can be told by its mark.
+/// A text of varying size that identifies its mark.
 pub(crate) fn text(mark: u64) -> Vec<u8> {
     let length = usize::try_from(mark.wrapping_mul(2_654_435_761) % 3000).unwrap();
     let mut text = format!("<message><body>{mark}</body></message>").into_bytes();
@@ -65,7 +65,7 @@ fn name(mark: u64) -> String {
     format!("{mark:020}")
 }
 
-/// Makes changes to the notes of an account.
+/// Applies writes to the notes of an account.
 async fn change(
     store: &EmbeddedStore,
     account: &BareJid,
@@ -96,12 +96,12 @@ pub(crate) async fn write(
     change(store, account, vec![note]).await
 }
 
-/// The marks of all notes of an account, each of which is whole.
+/// Returns the marks of an account's notes, and asserts that each note is intact.
 pub(crate) async fn notes(store: &EmbeddedStore, account: &BareJid) -> BTreeSet<u64> {
     let notes = store.read_data(account, NOTE, None).await.unwrap();
     let mark = |note: rookery_storage::Datum| {
         let mark = note.name.parse().unwrap();
-        assert!(note.value == text(mark), "note {mark} is another");
+        assert!(note.value == text(mark), "note {mark} is corrupt");
         mark
     };
     notes.into_iter().map(mark).collect()
@@ -110,16 +110,16 @@ pub(crate) async fn notes(store: &EmbeddedStore, account: &BareJid) -> BTreeSet<
 // === the child ===
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "the work of a process that other tests start and kill"]
+#[ignore = "child process that other tests start and kill"]
 async fn writes_and_confirms_until_it_is_killed() {
     let Some(path) = child::store() else { return };
     let store = EmbeddedStore::open(&path, &child::config(), &Registry::new()).unwrap();
     println!();
-    join_all((0..ACCOUNTS).map(|number| live(&store, number))).await;
+    join_all((0..ACCOUNTS).map(|number| run_account(&store, number))).await;
 }
 
-/// The life of one account, for ever.
-async fn live(store: &EmbeddedStore, number: usize) {
+/// Runs one account's workload until the process is killed.
+async fn run_account(store: &EmbeddedStore, number: usize) {
     let account = jid(&format!("user{number}@montague.example"));
     store
         .create_accounts(vec![(account.clone(), credentials())])
@@ -185,8 +185,8 @@ async fn update_roster(store: &EmbeddedStore, account: &BareJid) {
 
 // === the parent ===
 
-impl Confirmed {
-    /// Adds what a child wrote.
+impl ConfirmedWrites {
+    /// Parses a child's output and records its writes.
     pub(crate) fn add(&mut self, lines: &str) {
         for line in lines.lines() {
             let words: Vec<&str> = line.split(' ').collect();
@@ -201,18 +201,18 @@ impl Confirmed {
                 "removing" => drop(self.removing.insert(account(), number(2))),
                 "removed" => drop(self.removed.insert(account(), number(2))),
                 "roster" => drop(self.roster.insert(account(), number(2))),
-                // What the test framework says about the child.
+                // Output of the test harness.
                 _ => {}
             }
         }
     }
 
-    /// How much was confirmed.
+    /// Number of confirmed notes and accounts.
     pub(crate) fn count(&self) -> usize {
         self.written.values().map(BTreeSet::len).sum::<usize>() + self.created.len()
     }
 
-    /// What was confirmed and is not there, and what is there and cannot be; one line for each.
+    /// Returns one line for each confirmed write that is missing and each inconsistency.
     pub(crate) async fn missing_from(&self, store: &EmbeddedStore) -> Vec<String> {
         let mut missing = Vec::new();
         for account in &self.created {
@@ -247,7 +247,7 @@ impl Confirmed {
     }
 }
 
-/// Checks the closed file itself: its structure, its references, and the sums that it keeps.
+/// Checks the closed database file: integrity, foreign keys and stored size totals.
 pub(crate) fn check_file(path: &Path) {
     let connection = rusqlite::Connection::open(path).unwrap();
     let integrity: String = connection

@@ -1,4 +1,4 @@
-//! Whatever is lost or damaged, what was synced is read back, and nothing that was not written.
+//! Journal recovery tests: after any fault, synced records are read back and no unwritten record appears.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use super::*;
 use crate::log::disk::Disk;
 
-/// A disk in memory. What was written is seen at once, and what was synced survives a loss of power.
+/// An in-memory disk. Writes are visible at once, and synced writes survive a power loss.
 #[derive(Debug, Default)]
 struct MemoryDisk {
     files: Mutex<BTreeMap<u32, Arc<MemoryFile>>>,
@@ -17,21 +17,21 @@ struct MemoryDisk {
 
 #[derive(Debug, Default)]
 struct MemoryFile {
-    bytes: Mutex<Contents>,
+    bytes: Mutex<MemoryFileState>,
 }
 
 #[derive(Debug, Default)]
-struct Contents {
+struct MemoryFileState {
     seen: Vec<u8>,
     synced: Vec<u8>,
-    /// What a sync would write: nothing that a sync has failed for, as on Linux, unless it is written again.
+    /// Ranges that the next sync writes. As on Linux, a failed sync clears them until they are rewritten.
     dirty: Vec<Range<usize>>,
-    /// The next write fails when this many bytes of it are written.
+    /// Makes the next write fail after this many bytes.
     fails_after: Option<usize>,
     sync_fails: bool,
 }
 
-/// The file that is no segment yet.
+/// Number of the preallocated file that is not a segment yet.
 const SPARE: u32 = u32::MAX;
 
 impl Disk for MemoryDisk {
@@ -103,9 +103,9 @@ impl Segment for MemoryFile {
         let mut contents = self.bytes.lock();
         let dirty = std::mem::take(&mut contents.dirty);
         if std::mem::take(&mut contents.sync_fails) {
-            return Err(io::Error::other("the test says so"));
+            return Err(io::Error::other("injected failure"));
         }
-        let Contents { seen, synced, .. } = &mut *contents;
+        let MemoryFileState { seen, synced, .. } = &mut *contents;
         synced.resize(seen.len(), 0);
         for range in dirty {
             synced[range.clone()].copy_from_slice(&seen[range]);
@@ -123,7 +123,7 @@ impl MemoryDisk {
         Arc::clone(&self.files.lock()[&number])
     }
 
-    /// Power fails: of what was not synced, these sectors survive, in turn.
+    /// Simulates a power loss. `survivors` is cycled to decide which unsynced sectors survive.
     fn lose_power(&self, survivors: &[bool]) {
         let mut survivors = survivors.iter().cycle();
         for file in self.files.lock().values() {
@@ -144,40 +144,40 @@ impl MemoryDisk {
     }
 }
 
-/// A log of small segments, with what was written into it.
-struct Play {
+/// A journal with small segments, and the list of records written to it.
+struct JournalFixture {
     disk: Arc<MemoryDisk>,
     journal: Journal,
     start: Position,
-    /// Every record of a group that was written.
+    /// Records of all groups that were written successfully.
     written: Vec<(RecordPosition, Vec<u8>)>,
-    /// The same, with what was lost again.
-    ever: Vec<(RecordPosition, Vec<u8>)>,
-    /// How many of them are synced.
+    /// All records ever staged, including lost ones.
+    staged: Vec<(RecordPosition, Vec<u8>)>,
+    /// Number of records in `written` that are synced.
     synced: usize,
-    /// Sets each record apart, as its ids do in a log that is not a play.
+    /// Counter that makes each record unique, as row ids do in a real log.
     mark: u32,
 }
 
-const SEGMENT: u32 = 400;
+const SEGMENT_BYTES: u32 = 400;
 
-impl Play {
+impl JournalFixture {
     fn begin() -> Self {
         let disk = Arc::new(MemoryDisk::default());
         let segments = Segments::new(disk.clone());
-        let journal = Journal::begin(segments, SEGMENT).unwrap();
+        let journal = Journal::begin(segments, SEGMENT_BYTES).unwrap();
         Self {
             start: journal.end(),
             disk,
             journal,
             written: Vec::new(),
-            ever: Vec::new(),
+            staged: Vec::new(),
             synced: 0,
             mark: 0,
         }
     }
 
-    /// Appends a group of records of these lengths; each has bytes of its own.
+    /// Stages a group of distinct records with these lengths.
     fn group(&mut self, lengths: &[usize]) -> Vec<(RecordPosition, Vec<u8>)> {
         let mut group = Vec::new();
         for length in lengths {
@@ -190,7 +190,7 @@ impl Play {
                 .take(*length)
                 .collect();
             let place = self.journal.stage(&body).unwrap();
-            self.ever.push((place, body.clone()));
+            self.staged.push((place, body.clone()));
             group.push((place, body));
         }
         group
@@ -209,7 +209,7 @@ impl Play {
         }
     }
 
-    /// A group whose write or sync fails.
+    /// Appends a group whose write or sync fails.
     fn fail(&mut self, lengths: &[usize], after: Option<usize>) {
         let _group = self.group(lengths);
         let file = self.disk.file(self.journal.end().place.segment);
@@ -222,7 +222,7 @@ impl Play {
         self.journal.abandon();
     }
 
-    /// The process ends, and the next one reads what it finds.
+    /// Simulates a process restart and returns the recovered records.
     fn reopen(&mut self) -> Vec<(RecordPosition, Vec<u8>)> {
         self.try_reopen().unwrap()
     }
@@ -237,20 +237,19 @@ impl Play {
             found.push((record.place, record.body.to_vec()));
         }
         let end = records.position();
-        self.journal = Journal::resume(segments, SEGMENT, end).unwrap();
+        self.journal = Journal::resume(segments, SEGMENT_BYTES, end).unwrap();
         Ok(found)
     }
 
-    /// What was synced is there. Behind it may be a record that an earlier loss of power had taken away, in the place
-    /// of one
-    /// that nobody was told of either.
+    /// Checks that all synced records were recovered. After them, a record lost in an earlier power loss may reappear
+    /// in place of another unacknowledged record.
     fn compare(&self, found: &[(RecordPosition, Vec<u8>)]) -> Result<(), TestCaseError> {
         prop_assert_eq!(&found[..self.synced], &self.written[..self.synced]);
-        prop_assert!(found.iter().all(|record| self.ever.contains(record)));
+        prop_assert!(found.iter().all(|record| self.staged.contains(record)));
         Ok(())
     }
 
-    /// What is found is what was written, as far as it goes, and that is at least what was synced.
+    /// Reopens the journal and checks that it recovers only written records, including all synced ones.
     fn check(&mut self) -> Result<(), TestCaseError> {
         let found = self.reopen();
         prop_assert!(
@@ -267,9 +266,9 @@ impl Play {
     }
 }
 
-/// What may happen to a log.
+/// An operation or fault in a random test sequence.
 #[derive(Clone, Debug)]
-enum Happening {
+enum JournalEvent {
     Append { lengths: Vec<usize>, sync: bool },
     WriteFails { lengths: Vec<usize>, after: usize },
     SyncFails { lengths: Vec<usize> },
@@ -278,41 +277,41 @@ enum Happening {
     LosePower { survivors: Vec<bool> },
 }
 
-fn happening() -> impl Strategy<Value = Happening> {
+fn event() -> impl Strategy<Value = JournalEvent> {
     let lengths = || prop::collection::vec(4..120_usize, 1..5);
     let survivors = prop::collection::vec(any::<bool>(), 1..20);
     prop_oneof![
-        6 => (lengths(), any::<bool>()).prop_map(|(lengths, sync)| Happening::Append { lengths, sync }),
+        6 => (lengths(), any::<bool>()).prop_map(|(lengths, sync)| JournalEvent::Append { lengths, sync }),
         1 => (lengths(), 0..300_usize)
-            .prop_map(|(lengths, after)| Happening::WriteFails { lengths, after }),
-        1 => lengths().prop_map(|lengths| Happening::SyncFails { lengths }),
-        1 => Just(Happening::Prepare),
-        1 => Just(Happening::Kill),
-        2 => survivors.prop_map(|survivors| Happening::LosePower { survivors }),
+            .prop_map(|(lengths, after)| JournalEvent::WriteFails { lengths, after }),
+        1 => lengths().prop_map(|lengths| JournalEvent::SyncFails { lengths }),
+        1 => Just(JournalEvent::Prepare),
+        1 => Just(JournalEvent::Kill),
+        2 => survivors.prop_map(|survivors| JournalEvent::LosePower { survivors }),
     ]
 }
 
 proptest! {
     #[test]
-    fn what_was_synced_survives_whatever_happens(play in prop::collection::vec(happening(), 1..40)) {
-        let mut log = Play::begin();
-        for happening in play {
-            match happening {
-                Happening::Append { lengths, sync } => log.append(&lengths, sync),
-                Happening::WriteFails { lengths, after } => log.fail(&lengths, Some(after)),
-                Happening::SyncFails { lengths } => log.fail(&lengths, None),
-                Happening::Prepare => {
+    fn what_was_synced_survives_whatever_happens(events in prop::collection::vec(event(), 1..40)) {
+        let mut log = JournalFixture::begin();
+        for event in events {
+            match event {
+                JournalEvent::Append { lengths, sync } => log.append(&lengths, sync),
+                JournalEvent::WriteFails { lengths, after } => log.fail(&lengths, Some(after)),
+                JournalEvent::SyncFails { lengths } => log.fail(&lengths, None),
+                JournalEvent::Prepare => {
                     let next = log.journal.end().place.segment + 1;
-                    log.journal.segments.prepare(next, SEGMENT, || true).unwrap();
+                    log.journal.segments.prepare(next, SEGMENT_BYTES, || true).unwrap();
                 }
-                // What a failed group has left is found by the next process: it was written, only nobody was told.
-                Happening::Kill => {
+                // The next process may recover records of a failed group: they were written but not acknowledged.
+                JournalEvent::Kill => {
                     let found = log.reopen();
                     prop_assert!(found.starts_with(&log.written));
                     log.synced = found.len();
                     log.written = found;
                 }
-                Happening::LosePower { survivors } => {
+                JournalEvent::LosePower { survivors } => {
                     log.disk.lose_power(&survivors);
                     let found = log.reopen();
                     prop_assert!(found.len() >= log.synced);
@@ -333,7 +332,7 @@ proptest! {
         at in any::<prop::sample::Index>(),
         damage in prop::option::of(1..=u8::MAX),
     ) {
-        let mut log = Play::begin();
+        let mut log = JournalFixture::begin();
         let mut begins = Vec::new();
         for lengths in groups {
             log.append(&lengths, true);
@@ -357,18 +356,18 @@ proptest! {
             ..*at
         };
         let whole = log.written.iter().filter(|record| end(record) <= damaged).count();
-        let hurt = log.written.get(whole).map(|record| record.0);
-        // Nothing lies behind what was cut but in a later segment.
+        let first_damaged = log.written.get(whole).map(|record| record.0);
+        // After a truncation, later records exist only in later segments.
         let follows = begins.iter().filter(|begin| damage.is_some() || begin.segment > number);
-        let known = hurt.is_some_and(|hurt| follows.clone().any(|begin| *begin > hurt));
+        let known = first_damaged.is_some_and(|first_damaged| follows.clone().any(|begin| *begin > first_damaged));
         match log.try_reopen() {
             Ok(found) => {
-                prop_assert!(!known, "{damaged:?} was taken for the end");
+                prop_assert!(!known, "{damaged:?} was mistaken for the end");
                 prop_assert_eq!(&found[..], &log.written[..whole]);
             }
             Err(JournalError::Damaged(place)) => {
                 prop_assert!(known, "{place:?} is the end");
-                prop_assert_eq!(Some(place), hurt);
+                prop_assert_eq!(Some(place), first_damaged);
             }
             Err(error) => prop_assert!(false, "{error}"),
         }
@@ -376,7 +375,7 @@ proptest! {
 
     #[test]
     fn no_bytes_whatever_are_taken_for_a_log(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
-        let mut log = Play::begin();
+        let mut log = JournalFixture::begin();
         log.disk.file(1).bytes.lock().seen.extend(bytes);
         prop_assert_eq!(log.reopen(), []);
         log.append(&[10, 20], true);
@@ -387,7 +386,7 @@ proptest! {
 
 #[test]
 fn what_waited_for_a_sync_that_failed_is_written_again_before_the_next() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.append(&[50], false);
     log.fail(&[60], None);
     log.append(&[70], true);
@@ -398,13 +397,13 @@ fn what_waited_for_a_sync_that_failed_is_written_again_before_the_next() {
 
 #[test]
 fn a_sync_that_failed_for_somebody_else_has_failed_for_the_writer_too() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.append(&[50], false);
     log.disk.file(1).bytes.lock().sync_fails = true;
     assert!(log.journal.file().sync().is_err());
     assert!(
         log.journal.file().sync().is_err(),
-        "until it is written again"
+        "syncs fail until the data is rewritten"
     );
     log.append(&[70], true);
     log.disk.lose_power(&[false]);
@@ -413,9 +412,9 @@ fn a_sync_that_failed_for_somebody_else_has_failed_for_the_writer_too() {
 
 #[test]
 fn what_a_failed_group_has_left_does_not_follow_the_next_one() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.fail(&[50, 60], None);
-    // It ends where the second record of the failed group lies, whole.
+    // This record ends exactly where the intact second record of the failed group starts.
     log.append(&[50], true);
     let found = log.reopen();
     assert_eq!(found, log.written);
@@ -423,10 +422,10 @@ fn what_a_failed_group_has_left_does_not_follow_the_next_one() {
 
 #[test]
 fn a_segment_that_grows_is_left_clean_when_a_failed_group_lies_at_its_end() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.append(&[40], true);
     log.fail(&[50], None);
-    log.journal.segments.prepare(2, SEGMENT, || true).unwrap();
+    log.journal.segments.prepare(2, SEGMENT_BYTES, || true).unwrap();
     log.append(&[60], true);
     let found = log.reopen();
     assert_eq!(found, log.written);
@@ -435,12 +434,12 @@ fn a_segment_that_grows_is_left_clean_when_a_failed_group_lies_at_its_end() {
 
 #[test]
 fn a_part_of_a_failed_group_that_comes_again_does_not_bring_the_rest_back() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.fail(&[50, 60], None);
-    // The same bytes, as those of a confirmation may be: what followed them would follow them again.
+    // Write identical bytes, as a confirmation can. The rest of the failed group would chain onto them again.
     log.mark = 0;
     log.append(&[50], true);
-    log.journal.segments.prepare(2, SEGMENT, || true).unwrap();
+    log.journal.segments.prepare(2, SEGMENT_BYTES, || true).unwrap();
     log.append(&[70], true);
     let found = log.reopen();
     assert_eq!(found, log.written);
@@ -448,7 +447,7 @@ fn a_part_of_a_failed_group_that_comes_again_does_not_bring_the_rest_back() {
 
 #[test]
 fn a_record_in_another_place_is_not_taken_for_one() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.append(&[50], true);
     log.append(&[50], true);
     let (second, _) = log.written[1];
@@ -463,7 +462,7 @@ fn a_record_in_another_place_is_not_taken_for_one() {
 
 #[test]
 fn a_damaged_record_is_named() {
-    let mut log = Play::begin();
+    let mut log = JournalFixture::begin();
     log.append(&[2000], true);
     let (place, _) = log.written[0];
     log.disk.file(1).bytes.lock().seen[1500] ^= 1;

@@ -146,11 +146,11 @@ mod tests {
 
     use super::*;
 
-    /// Counts its syncs.
+    /// A segment that counts its syncs.
     #[derive(Debug, Default)]
-    struct Counting(AtomicU32);
+    struct SyncCounter(AtomicU32);
 
-    impl Segment for Counting {
+    impl Segment for SyncCounter {
         fn write_at(&self, _: &[u8], _: u64) -> io::Result<()> {
             Ok(())
         }
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn what_a_later_sync_has_taken_along_is_not_synced_again() {
-        let segment = Arc::new(Counting::default());
+        let segment = Arc::new(SyncCounter::default());
         let file = SharedSegment::new(segment.clone());
         let syncs = || segment.0.load(Ordering::Relaxed);
         let written = file.written();
@@ -180,6 +180,6 @@ mod tests {
         assert_eq!(syncs(), 1);
         let written = file.written();
         written.sync().unwrap();
-        assert_eq!(syncs(), 2, "nobody else came");
+        assert_eq!(syncs(), 2, "no other sync covered this write");
     }
 }

@@ -1,4 +1,4 @@
-//! Runs, and what they have shown.
+//! Load generators and their measurements.
 
 use std::cell::{Cell, RefCell};
 use std::fs::File;
@@ -15,28 +15,28 @@ use tempfile::TempDir;
 use tokio::time::Instant;
 
 use crate::folder;
-use crate::traffic::PAYLOAD;
+use crate::traffic::PAYLOAD_BYTES;
 
-/// How often the disk is asked beside a run: seldom enough not to be a burden.
-const ASIDE: Duration = Duration::from_millis(10);
+/// Interval of the disk probe during a run. Long enough to add no significant load.
+const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 
-/// What a run has shown.
-pub(crate) struct Measured {
+/// Results of one benchmark run.
+pub(crate) struct RunResult {
     pub(crate) messages: u64,
     pub(crate) time: Duration,
-    /// In microseconds.
+    /// Latencies in microseconds.
     pub(crate) delays: Histogram<u64>,
-    pub(crate) spent: Spent,
+    pub(crate) usage: ProcessUsage,
 }
 
-/// What this process has spent.
+/// CPU time and disk writes of this process.
 #[derive(Clone, Copy)]
-pub(crate) struct Spent {
+pub(crate) struct ProcessUsage {
     pub(crate) cpu_milliseconds: u64,
     pub(crate) bytes_written: u64,
 }
 
-impl Spent {
+impl ProcessUsage {
     pub(crate) fn until_now() -> Self {
         let read = |path| std::fs::read_to_string(path).unwrap_or_default();
         let stat = read("/proc/self/stat");
@@ -63,24 +63,24 @@ impl Spent {
     }
 }
 
-/// Room for delays in microseconds.
+/// An empty histogram for latencies in microseconds.
 pub(crate) fn delays() -> Histogram<u64> {
     Histogram::new_with_bounds(1, 60_000_000, 3).expect("a histogram")
 }
 
-/// The time that has passed, in microseconds.
+/// Elapsed time in microseconds.
 pub(crate) fn micros(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_micros()).unwrap_or(u64::MAX)
 }
 
-/// Microseconds as milliseconds.
+/// Formats microseconds as milliseconds.
 pub(crate) fn millis(micros: u64) -> String {
     format!("{}.{:02}", micros / 1000, micros % 1000 / 10)
 }
 
-/// Has this many callers append one message after the other.
-pub(crate) async fn closed(at_once: usize, time: Duration, append: impl AsyncFn()) -> Measured {
-    let before = Spent::until_now();
+/// Closed-loop load: each of `at_once` callers appends one message at a time.
+pub(crate) async fn closed_loop(at_once: usize, time: Duration, append: impl AsyncFn()) -> RunResult {
+    let before = ProcessUsage::until_now();
     let delays = RefCell::new(delays());
     let started = Instant::now();
     let caller = async || {
@@ -91,18 +91,19 @@ pub(crate) async fn closed(at_once: usize, time: Duration, append: impl AsyncFn(
         }
     };
     join_all((0..at_once).map(|_| caller())).await;
-    Measured::of(delays.into_inner(), started, before)
+    RunResult::of(delays.into_inner(), started, before)
 }
 
-/// Appends at a steady rate, whatever becomes of those before. A delay counts from when the append was due until its
-/// answer; what comes `afterwards` is not counted.
-pub(crate) async fn steady<T: 'static>(
+/// Open-loop load: appends at a fixed rate without waiting for earlier appends.
+///
+/// Latency runs from an append's scheduled time to its result, and excludes `afterwards`.
+pub(crate) async fn open_loop<T: 'static>(
     rate: u64,
     time: Duration,
     append: impl AsyncFn() -> T + 'static,
     afterwards: impl AsyncFn(T) + 'static,
-) -> Measured {
-    let before = Spent::until_now();
+) -> RunResult {
+    let before = ProcessUsage::until_now();
     let delays = Rc::new(RefCell::new(delays()));
     let work = Rc::new((append, afterwards));
     let started = Instant::now();
@@ -125,43 +126,43 @@ pub(crate) async fn steady<T: 'static>(
     tasks.run_until(pace).await;
     tasks.await;
     let delays = delays.borrow().clone();
-    Measured::of(delays, started, before)
+    RunResult::of(delays, started, before)
 }
 
-impl Measured {
-    fn of(delays: Histogram<u64>, started: Instant, before: Spent) -> Self {
+impl RunResult {
+    fn of(delays: Histogram<u64>, started: Instant, before: ProcessUsage) -> Self {
         Self {
             messages: delays.len(),
             time: started.elapsed(),
             delays,
-            spent: Spent::until_now().since(before),
+            usage: ProcessUsage::until_now().since(before),
         }
     }
 }
 
-/// The bare disk: makes a small write durable, in a file that was written before.
-struct Disk {
+/// Baseline for the raw disk: syncs small writes to a preallocated file.
+struct RawDisk {
     _folder: TempDir,
     file: File,
     record: Vec<u8>,
     place: Cell<u64>,
 }
 
-impl Disk {
-    const ALL: u64 = 16 << 20;
+impl RawDisk {
+    const FILE_BYTES: u64 = 16 << 20;
 
     fn new() -> Self {
         let folder = folder();
         let file = File::create(folder.path().join("file")).expect("a file");
         let zeros = vec![0; 1 << 20];
-        for place in (0..Self::ALL).step_by(zeros.len()) {
-            file.write_all_at(&zeros, place).expect("room");
+        for place in (0..Self::FILE_BYTES).step_by(zeros.len()) {
+            file.write_all_at(&zeros, place).expect("space");
         }
         file.sync_all().expect("a disk");
         Self {
             _folder: folder,
             file,
-            record: vec![b'x'; 2 * PAYLOAD],
+            record: vec![b'x'; 2 * PAYLOAD_BYTES],
             place: Cell::new(0),
         }
     }
@@ -169,44 +170,44 @@ impl Disk {
     fn sync(&self) {
         let length = self.record.len() as u64;
         let place = self.place.get();
-        self.file.write_all_at(&self.record, place).expect("room");
+        self.file.write_all_at(&self.record, place).expect("space");
         self.file.sync_data().expect("a disk");
-        self.place.set((place + length) % (Self::ALL - length));
+        self.place.set((place + length) % (Self::FILE_BYTES - length));
     }
 }
 
-/// What the disk itself needs to make a small write durable.
-pub(crate) async fn disk(time: Duration) -> Measured {
-    let disk = Disk::new();
-    closed(1, time, async || disk.sync()).await
+/// Measures the raw disk's latency for a small synced write.
+pub(crate) async fn disk(time: Duration) -> RunResult {
+    let disk = RawDisk::new();
+    closed_loop(1, time, async || disk.sync()).await
 }
 
-/// Asks the disk now and then what it needs itself, while something else is measured.
-pub(crate) struct Throttle {
+/// Samples the raw disk's sync latency in the background during another measurement.
+pub(crate) struct DiskProbe {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<Histogram<u64>>,
 }
 
-impl Throttle {
+impl DiskProbe {
     pub(crate) fn start() -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let seen = Arc::clone(&stop);
         let thread = std::thread::spawn(move || {
-            let (disk, mut delays) = (Disk::new(), delays());
+            let (disk, mut delays) = (RawDisk::new(), delays());
             while !seen.load(Ordering::Acquire) {
                 let asked = Instant::now();
                 disk.sync();
-                // As if the disk had been asked meanwhile as well: whoever comes in a long delay waits for its rest.
-                let period = u64::try_from(ASIDE.as_micros()).unwrap_or(1);
-                delays.record_correct(micros(asked), period).expect("room");
-                std::thread::park_timeout(ASIDE);
+                // Corrects for coordinated omission: a probe due during a long sync would have waited too.
+                let period = u64::try_from(PROBE_INTERVAL.as_micros()).unwrap_or(1);
+                delays.record_correct(micros(asked), period).expect("space");
+                std::thread::park_timeout(PROBE_INTERVAL);
             }
             delays
         });
         Self { stop, thread }
     }
 
-    /// In microseconds.
+    /// Stops the probe and returns its latencies in microseconds.
     pub(crate) fn end(self) -> Histogram<u64> {
         self.stop.store(true, Ordering::Release);
         self.thread.join().expect("a thread that ends")
