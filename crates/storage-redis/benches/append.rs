@@ -1,12 +1,12 @@
-//! Measures appends to the message log: rows in a second, and how long each takes, with one replica that is waited for.
+//! Measures throughput and latency of appends to the message log, with and without waiting for one replica.
 //!
-//! `cargo bench -p rookery-storage-redis --bench append -- SECONDS ACCOUNTS IN_FLIGHT ROWS_A_SECOND`; 0 rows a second is
-//! as many as can be. Starts a primary and a replica of its own.
+//! `cargo bench -p rookery-storage-redis --bench append -- SECONDS ACCOUNTS IN_FLIGHT ROWS_A_SECOND`.
+//! A rate of 0 means unlimited. The benchmark starts its own primary and replica.
 
 #![expect(
     clippy::print_stdout,
     clippy::unwrap_used,
-    reason = "a measurement talks to whoever runs it, and ends when it cannot go on"
+    reason = "a benchmark prints its results, and aborts on errors"
 )]
 
 use std::process::{Child, Command, Stdio};
@@ -25,14 +25,14 @@ use rookery_testkit::Redis;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// A server, ended by its handle.
-struct Server {
+/// A Redis process that is killed on drop.
+struct BenchRedis {
     child: Child,
     port: u16,
     _directory: tempfile::TempDir,
 }
 
-impl Server {
+impl BenchRedis {
     fn start(of: Option<u16>) -> Self {
         let port = std::net::TcpListener::bind("127.0.0.1:0")
             .unwrap()
@@ -63,7 +63,7 @@ impl Server {
         }
     }
 
-    /// Seconds of processor time so far.
+    /// CPU time used so far, in seconds.
     fn seconds(&self) -> f64 {
         let stat = std::fs::read_to_string(format!("/proc/{}/stat", self.child.id())).unwrap();
         let fields: Vec<&str> = stat
@@ -82,14 +82,14 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for BenchRedis {
     fn drop(&mut self) {
         self.child.kill().unwrap();
         self.child.wait().unwrap();
     }
 }
 
-/// One writer for all logs: its ids rise in each of them.
+/// One writer serves all logs, so ids increase within each log.
 static WRITER: LazyLock<Mutex<LogWriter>> = LazyLock::new(Mutex::default);
 
 fn message(account: &BareJid, number: u64) -> Draft {
@@ -108,13 +108,13 @@ fn message(account: &BareJid, number: u64) -> Draft {
     }
 }
 
-/// What is asked of the store.
+/// Parameters of a benchmark run.
 #[derive(Clone, Copy)]
-struct Load {
+struct LoadParameters {
     seconds: u64,
     accounts: u64,
     in_flight: u64,
-    /// Rows a second; 0 for as many as it takes.
+    /// Rows per second; 0 means unlimited.
     rate: u64,
 }
 
@@ -125,7 +125,7 @@ async fn main() {
         .filter_map(|text| text.parse().ok())
         .collect();
     let nth = |nth: usize, default| arguments.get(nth).copied().unwrap_or(default);
-    let load = Load {
+    let load = LoadParameters {
         seconds: nth(0, 5),
         accounts: nth(1, 1000),
         in_flight: nth(2, 256),
@@ -136,9 +136,9 @@ async fn main() {
     }
 }
 
-async fn run(durability: Durability, load: Load) {
-    let primary = Server::start(None);
-    let replica = Server::start(Some(primary.port));
+async fn run(durability: Durability, load: LoadParameters) {
+    let primary = BenchRedis::start(None);
+    let replica = BenchRedis::start(Some(primary.port));
     let config = Config {
         urls: vec![format!("redis://127.0.0.1:{}", primary.port)],
         durability,
@@ -156,7 +156,7 @@ async fn run(durability: Durability, load: Load) {
     for account in accounts.iter() {
         store.open(account, 0).await.unwrap();
     }
-    let (before, own) = ((primary.seconds(), replica.seconds()), own_seconds());
+    let (before, own) = ((primary.seconds(), replica.seconds()), own_cpu_seconds());
     let next = Arc::new(AtomicU64::new(0));
     let started = Instant::now();
     let workers: Vec<_> = (0..load.in_flight)
@@ -177,20 +177,20 @@ async fn run(durability: Durability, load: Load) {
         times.value_at_quantile(0.5),
         times.value_at_quantile(0.99),
         times.value_at_quantile(0.999),
-        (own_seconds() - own) * 1e6 / rows,
+        (own_cpu_seconds() - own) * 1e6 / rows,
         (primary.seconds() - before.0) * 1e6 / rows,
         (replica.seconds() - before.1) * 1e6 / rows,
     );
     store.close().await;
 }
 
-/// Appends one row after the other, and measures each from when it should have been sent.
+/// Appends rows one at a time, and measures each latency from the row's scheduled time.
 async fn work(
     store: Arc<RedisStore>,
     accounts: Arc<[BareJid]>,
     next: Arc<AtomicU64>,
     started: Instant,
-    load: Load,
+    load: LoadParameters,
 ) -> Histogram<u64> {
     let end = started + Duration::from_secs(load.seconds);
     let mut times = Histogram::<u64>::new(3).unwrap();
@@ -212,7 +212,7 @@ async fn work(
     times
 }
 
-fn own_seconds() -> f64 {
+fn own_cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
     let fields: Vec<&str> = stat
         .rsplit(')')

@@ -245,7 +245,7 @@ fn check(holds: bool, key: &'static str, what: &str) -> Result<(), ConfigError> 
 mod tests {
     use super::*;
 
-    fn said(change: impl FnOnce(&mut Config)) -> String {
+    fn error_for(change: impl FnOnce(&mut Config)) -> String {
         let mut config = Config::default();
         change(&mut config);
         config
@@ -255,23 +255,23 @@ mod tests {
 
     #[test]
     fn values_that_are_not_allowed_are_named() {
-        assert_eq!(said(|_| {}), "");
-        let words = said(|config| config.urls = vec!["localhost".to_owned()]);
-        assert_eq!(words, "urls must begin with redis:// or rediss://");
-        assert!(said(|config| config.urls.clear()).starts_with("urls must name"));
-        let words = said(|config| config.urls.push("redis://b".to_owned()));
-        assert!(words.contains("set mode to"), "{words}");
+        assert_eq!(error_for(|_| {}), "");
+        let message = error_for(|config| config.urls = vec!["localhost".to_owned()]);
+        assert_eq!(message, "urls must begin with redis:// or rediss://");
+        assert!(error_for(|config| config.urls.clear()).starts_with("urls must name"));
+        let message = error_for(|config| config.urls.push("redis://b".to_owned()));
+        assert!(message.contains("set mode to"), "{message}");
         assert!(
-            said(|config| config.mode = Mode::Sentinel).starts_with("sentinel_master is missing")
+            error_for(|config| config.mode = Mode::Sentinel).starts_with("sentinel_master is missing")
         );
-        assert!(said(|config| config.replicas = 0).starts_with("replicas must be"));
-        assert!(said(|config| config.prefix = "a{b}".to_owned()).starts_with("prefix must be"));
-        assert!(said(|config| config.tls.key = Some("k".into())).contains("must be set together"));
-        let words = said(|config| {
+        assert!(error_for(|config| config.replicas = 0).starts_with("replicas must be"));
+        assert!(error_for(|config| config.prefix = "a{b}".to_owned()).starts_with("prefix must be"));
+        assert!(error_for(|config| config.tls.key = Some("k".into())).contains("must be set together"));
+        let message = error_for(|config| {
             config.mode = Mode::Cluster;
             config.database = 3;
         });
-        assert_eq!(words, "database must be 0 in a cluster");
+        assert_eq!(message, "database must be 0 in a cluster");
     }
 
     #[test]
@@ -290,8 +290,8 @@ mod tests {
             "rookery:swordfish@localhost",
             "swordfish",
         ] {
-            let one = said(|config| config.urls = vec![url.to_owned()]);
-            let second = said(|config| {
+            let one = error_for(|config| config.urls = vec![url.to_owned()]);
+            let second = error_for(|config| {
                 config.mode = Mode::Cluster;
                 config.urls.push(url.to_owned());
             });

@@ -186,7 +186,7 @@ impl HealthReport {
 mod tests {
     use super::*;
 
-    const FIT: &str = "# Server\r\nredis_version:7.2.4\r\nused_memory:1024\r\nmaxmemory_policy:noeviction\r\n\
+    const HEALTHY_INFO: &str = "# Server\r\nredis_version:7.2.4\r\nused_memory:1024\r\nmaxmemory_policy:noeviction\r\n\
                        aof_enabled:1\r\naof_last_write_status:ok\r\nconnected_slaves:1\r\n";
 
     fn faults(info: &str, change: impl FnOnce(&mut Config)) -> Vec<String> {
@@ -198,13 +198,13 @@ mod tests {
     #[test]
     fn a_fit_server_has_no_faults() {
         assert_eq!(
-            check_info(FIT, &Config::default()),
+            check_info(HEALTHY_INFO, &Config::default()),
             HealthReport {
                 bytes: 1024,
                 ..HealthReport::default()
             }
         );
-        assert!(faults(FIT, |config| config.durability = Durability::WaitAof).is_empty());
+        assert!(faults(HEALTHY_INFO, |config| config.durability = Durability::WaitAof).is_empty());
     }
 
     #[test]
@@ -224,7 +224,7 @@ mod tests {
                 "Redis has 0 replicas and writes wait for 1",
             ),
         ] {
-            let faults = faults(&FIT.replace(before, after), |_| {});
+            let faults = faults(&HEALTHY_INFO.replace(before, after), |_| {});
             assert_eq!(faults.len(), 1, "{faults:?}");
             assert!(faults[0].contains(words), "{faults:?}");
         }
@@ -232,26 +232,26 @@ mod tests {
 
     #[test]
     fn waiting_for_disks_needs_a_server_that_can() {
-        let old = FIT.replace("7.2.4", "7.0.15");
+        let old = HEALTHY_INFO.replace("7.2.4", "7.0.15");
         let faults = faults(&old, |config| config.durability = Durability::WaitAof);
         assert!(faults[0].contains("needs 7.2 or later"), "{faults:?}");
     }
 
     #[test]
     fn waiting_for_disks_needs_files_that_are_always_synced() {
-        let said = |policy| {
+        let report = |policy| {
             let mut findings = HealthReport::default();
             findings.sync(policy);
             findings
         };
-        assert_eq!(said(Some("always")), HealthReport::default());
-        assert!(said(Some("everysec")).faults[0].contains("needs appendfsync always"));
-        assert!(said(None).warnings[0].contains("allow its user +config|get"));
+        assert_eq!(report(Some("always")), HealthReport::default());
+        assert!(report(Some("everysec")).faults[0].contains("needs appendfsync always"));
+        assert!(report(None).warnings[0].contains("allow its user +config|get"));
     }
 
     #[test]
     fn who_does_not_wait_is_told_what_can_be_lost() {
-        let alone = FIT
+        let alone = HEALTHY_INFO
             .replace("slaves:1", "slaves:0")
             .replace("aof_enabled:1", "aof_enabled:0");
         let config = Config {
@@ -272,35 +272,35 @@ mod tests {
             durability: Durability::WaitMemory,
             ..Config::default()
         };
-        let findings = check_info(&FIT.replace("aof_enabled:1", "aof_enabled:0"), &config);
+        let findings = check_info(&HEALTHY_INFO.replace("aof_enabled:1", "aof_enabled:0"), &config);
         assert!(findings.faults.is_empty(), "{findings:?}");
         assert!(
             findings.warnings[0].contains("everything is lost"),
             "{findings:?}"
         );
-        assert_eq!(check_info(FIT, &config).warnings, [""; 0]);
+        assert_eq!(check_info(HEALTHY_INFO, &config).warnings, [""; 0]);
     }
 
     #[test]
     fn memory_is_full_when_redis_counts_it_as_full() {
-        let said = |used: u32, not_counted: u32| {
+        let report = |used: u32, not_counted: u32| {
             let info =
-                format!("{FIT}maxmemory:1000\r\nmem_not_counted_for_evict:{not_counted}\r\n");
+                format!("{HEALTHY_INFO}maxmemory:1000\r\nmem_not_counted_for_evict:{not_counted}\r\n");
             let info = info.replace("used_memory:1024", &format!("used_memory:{used}"));
             let HealthReport {
                 faults, warnings, ..
             } = check_info(&info, &Config::default());
             (faults.len(), warnings.len())
         };
-        assert_eq!(said(1001, 0), (1, 0));
-        assert_eq!(said(1000, 0), (0, 1));
-        assert_eq!(said(3000, 2000), (0, 1));
-        assert_eq!(said(3001, 2000), (1, 0));
-        assert_eq!(said(3000, 2200), (0, 0));
+        assert_eq!(report(1001, 0), (1, 0));
+        assert_eq!(report(1000, 0), (0, 1));
+        assert_eq!(report(3000, 2000), (0, 1));
+        assert_eq!(report(3001, 2000), (1, 0));
+        assert_eq!(report(3000, 2200), (0, 0));
     }
 
     /// `INFO` reply of a Redis Cloud database, without the unused fields.
-    const CLOUD: &str = "redis_version:6.2.6\r\nredis_mode:standalone\r\nused_memory:2391376\r\nloading:0\r\n\
+    const CLOUD_INFO: &str = "redis_version:6.2.6\r\nredis_mode:standalone\r\nused_memory:2391376\r\nloading:0\r\n\
                          rdb_last_bgsave_status:ok\r\naof_enabled:0\r\naof_last_write_status:ok\r\nrole:master\r\n\
                          connected_slaves:0\r\ncluster_enabled:0\r\n";
 
@@ -312,8 +312,8 @@ mod tests {
         };
         let HealthReport {
             faults, warnings, ..
-        } = check_info(CLOUD, &config);
-        assert_eq!((role(CLOUD), faults), (Some("master"), Vec::new()));
+        } = check_info(CLOUD_INFO, &config);
+        assert_eq!((role(CLOUD_INFO), faults), (Some("master"), Vec::new()));
         assert!(
             warnings[0].contains("its policy is noeviction"),
             "{warnings:?}"

@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn queue(most: usize) -> (Queue, Gauge) {
-        let gauge = Registry::new().gauge("waiting", "How many wait?");
+        let gauge = Registry::new().gauge("waiting", "Queued jobs.");
         (Queue::new(most, gauge.clone()), gauge)
     }
 

@@ -1,24 +1,24 @@
-//! What a backup reads of a store in Redis, and what is put back.
+//! Tests of backup export from Redis and import into it.
 
 use rookery_storage::StoreError;
-use rookery_storage::suite::backup::{self, Parts};
+use rookery_storage::suite::backup::{self, BackupPorts};
 use rookery_storage_redis::{Config, Durability, Mode};
 
-use crate::servers::{Lodging, cluster};
+use crate::servers::{RedisFixture, cluster};
 
-impl Lodging {
-    fn parts(&self) -> Parts<'_> {
+impl RedisFixture {
+    fn ports(&self) -> BackupPorts<'_> {
         let store = &*self.store;
-        Parts {
+        BackupPorts {
             store,
             log: store,
-            from: (store, store),
-            into: (store, store),
+            export: (store, store),
+            import: (store, store),
         }
     }
 }
 
-rookery_storage::backup_suite!(async || Lodging::alone().await);
+rookery_storage::backup_suite!(async || RedisFixture::standalone().await);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_are_made_of_clusters_and_put_back_there() -> Result<(), StoreError> {
@@ -32,12 +32,12 @@ async fn backups_are_made_of_clusters_and_put_back_there() -> Result<(), StoreEr
             prefix: prefix.to_owned(),
             ..Config::default()
         };
-        Lodging::open(&config, Vec::new()).await
+        RedisFixture::open(&config, Vec::new()).await
     };
     let (from, into) = (open("a").await, open("b").await);
-    backup::an_account_is_put_back_as_it_was(from.parts(), into.parts()).await?;
+    backup::an_account_is_put_back_as_it_was(from.ports(), into.ports()).await?;
     let (from, into) = (open("c").await, open("d").await);
-    backup::a_log_is_put_back_as_it_was(from.parts(), into.parts()).await?;
+    backup::a_log_is_put_back_as_it_was(from.ports(), into.ports()).await?;
     let (from, into) = (open("e").await, open("f").await);
-    backup::all_hosts_and_accounts_are_found(from.parts(), into.parts()).await
+    backup::all_hosts_and_accounts_are_found(from.ports(), into.ports()).await
 }

@@ -1,4 +1,4 @@
-//! Three primaries that are a cluster, with and without replicas.
+//! Tests with a Redis Cluster of three primaries, with and without replicas.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -12,9 +12,9 @@ use rookery_storage_redis::{Config, Durability, Mode};
 use tokio::runtime::Handle;
 
 use crate::messages::{account, append, credentials, message, owed};
-use crate::servers::{Lodging, Server, cluster, replicated_cluster};
+use crate::servers::{RedisFixture, RedisProcess, cluster, replicated_cluster};
 
-fn config(servers: &[Server]) -> Config {
+fn config(servers: &[RedisProcess]) -> Config {
     Config {
         mode: Mode::Cluster,
         urls: vec![servers[2].url()],
@@ -27,13 +27,13 @@ fn config(servers: &[Server]) -> Config {
 async fn the_rules_of_stores_hold_in_a_cluster() -> Result<(), StoreError> {
     let servers = cluster(&[]).await;
     let config = config(&servers);
-    let lodging = Lodging::open(&config, servers).await;
-    assert_eq!(lodging.health(), Ok(()));
+    let fixture = RedisFixture::open(&config, servers).await;
+    assert_eq!(fixture.health(), Ok(()));
     macro_rules! each {
         ($($rule:path)+) => {$(
-            // Each has keys of its own.
+            // Each test case gets its own key prefix.
             let prefix = stringify!($rule).replace([':', ' '], "_");
-            let own = Lodging::open(&Config { prefix, ..config.clone() }, Vec::new()).await;
+            let own = RedisFixture::open(&Config { prefix, ..config.clone() }, Vec::new()).await;
             $rule(&*own).await?;
         )+};
     }
@@ -60,12 +60,12 @@ async fn the_rules_of_stores_hold_in_a_cluster() -> Result<(), StoreError> {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_servers_get_their_share_of_the_accounts() {
     let servers = cluster(&[]).await;
-    let lodging = Lodging::open(&config(&servers), servers).await;
+    let fixture = RedisFixture::open(&config(&servers), servers).await;
     let accounts = (0..60).map(|nth| (account(&format!("user{nth}@a.example")), credentials()));
-    lodging.create_accounts(accounts.collect()).await.unwrap();
-    let listed = lodging.list_accounts("a.example", None, 100).await.unwrap();
+    fixture.create_accounts(accounts.collect()).await.unwrap();
+    let listed = fixture.list_accounts("a.example", None, 100).await.unwrap();
     assert_eq!(listed.len(), 60);
-    for server in &lodging.servers {
+    for server in &fixture.servers {
         let Value::Int(keys) = server.ask("DBSIZE") else {
             panic!()
         };
@@ -76,10 +76,10 @@ async fn all_servers_get_their_share_of_the_accounts() {
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_go_on_while_their_slot_moves_to_another_server() {
     let servers = cluster(&[]).await;
-    let lodging = Lodging::open(&config(&servers), servers).await;
+    let fixture = RedisFixture::open(&config(&servers), servers).await;
     let romeo = account("romeo@montague.example");
-    append(&*lodging.store, message(&romeo, 0)).await.unwrap();
-    let (store, to) = (Arc::clone(&lodging.store), romeo.clone());
+    append(&*fixture.store, message(&romeo, 0)).await.unwrap();
+    let (store, to) = (Arc::clone(&fixture.store), romeo.clone());
     let appending = Handle::current().spawn(async move {
         let mut ids = Vec::new();
         for nth in 1..400 {
@@ -87,12 +87,12 @@ async fn appends_go_on_while_their_slot_moves_to_another_server() {
         }
         ids
     });
-    move_slot(&lodging.servers, "rookery:{romeo@montague.example}:rows");
+    move_slot(&fixture.servers, "rookery:{romeo@montague.example}:rows");
     let ids = appending.await.unwrap();
     assert!(ids.is_sorted_by(|one, other| one < other));
-    assert_eq!(owed(&*lodging.store, &romeo).await, 400);
-    append(&*lodging.store, message(&romeo, 400)).await.unwrap();
-    assert_eq!(owed(&*lodging.store, &romeo).await, 401);
+    assert_eq!(owed(&*fixture.store, &romeo).await, 400);
+    append(&*fixture.store, message(&romeo, 400)).await.unwrap();
+    assert_eq!(owed(&*fixture.store, &romeo).await, 401);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,16 +104,16 @@ async fn where_a_slot_has_moved_to_nothing_is_confirmed_before_the_replica_has_i
         patience_ms: NonZeroU32::new(60_000).unwrap(),
         ..config(&servers)
     };
-    let mut lodging = Lodging::open(&config, servers).await;
-    assert_eq!(lodging.health(), Ok(()));
+    let mut fixture = RedisFixture::open(&config, servers).await;
+    assert_eq!(fixture.health(), Ok(()));
     let romeo = account("romeo@montague.example");
-    let first = append(&*lodging.store, message(&romeo, 0)).await.unwrap();
+    let first = append(&*fixture.store, message(&romeo, 0)).await.unwrap();
     let key = "rookery:{romeo@montague.example}:rows";
-    let (_, to) = ends(&lodging.servers, key);
-    move_slot(&lodging.servers, key);
-    lodging.servers[to + 3].signal("-STOP");
-    // One that the slot has brought with it, and a new one.
-    let (store, account) = (Arc::clone(&lodging.store), romeo.clone());
+    let (_, to) = source_and_target(&fixture.servers, key);
+    move_slot(&fixture.servers, key);
+    fixture.servers[to + 3].signal("-STOP");
+    // Append a duplicate of a row that migrated with the slot, and a new row.
+    let (store, account) = (Arc::clone(&fixture.store), romeo.clone());
     let mut appending = Handle::current().spawn(async move {
         let again = append(&*store, message(&account, 0));
         let next = append(&*store, message(&account, 1));
@@ -121,12 +121,12 @@ async fn where_a_slot_has_moved_to_nothing_is_confirmed_before_the_replica_has_i
     });
     let early = tokio::time::timeout(Duration::from_secs(2), &mut appending).await;
     assert!(early.is_err(), "the replica is silent: {early:?}");
-    lodging.servers[to + 3].signal("-CONT");
+    fixture.servers[to + 3].signal("-CONT");
     let (again, next) = appending.await.unwrap();
     assert_eq!(again.unwrap(), first);
     let all = [first, next.unwrap()];
-    lodging.servers[to].kill();
-    let kept = lodging.read_owed(&romeo, None, 10).await.unwrap();
+    fixture.servers[to].kill();
+    let kept = fixture.read_owed(&romeo, None, 10).await.unwrap();
     assert_eq!(kept.iter().map(|row| row.id).collect::<Vec<_>>(), all);
 }
 
@@ -137,53 +137,53 @@ async fn the_slot_of_a_mark_may_move_as_well() {
         durability: Durability::Wait,
         ..config(&servers)
     };
-    let lodging = Lodging::open(&config, servers).await;
+    let fixture = RedisFixture::open(&config, servers).await;
     let write = async |nth: u64| {
         let each = (0..60).map(|user| account(&format!("user{user}@a.example")));
         for one in each.collect::<Vec<_>>() {
-            append(&*lodging.store, message(&one, nth)).await.unwrap();
+            append(&*fixture.store, message(&one, nth)).await.unwrap();
         }
     };
     write(0).await;
     for tag in 0..6 {
         let key = format!("rookery:{{/{tag}}}:mark");
         if tag % 2 == 0 {
-            move_slot(&lodging.servers, &key);
+            move_slot(&fixture.servers, &key);
         } else {
-            // It is left open, and nothing new can be written there.
-            let (from, _) = ends(&lodging.servers, &key);
-            lodging.servers[from].ask(&format!("DEL {key}"));
-            begin_to_move(&lodging.servers, &key);
+            // Leave the migration unfinished, so that no new key can be written on the source.
+            let (from, _) = source_and_target(&fixture.servers, &key);
+            fixture.servers[from].ask(&format!("DEL {key}"));
+            begin_to_move(&fixture.servers, &key);
         }
     }
     write(1).await;
 }
 
-/// Which server has the slot of a key at first, and which is the next.
-fn ends(servers: &[Server], key: &str) -> (usize, usize) {
+/// Indices of the server that initially owns a key's slot, and of the next server.
+fn source_and_target(servers: &[RedisProcess], key: &str) -> (usize, usize) {
     let has = (usize::from(slot(servers, key)) / 5461).min(2);
     (has, (has + 1) % 3)
 }
 
-fn slot(servers: &[Server], key: &str) -> u16 {
+fn slot(servers: &[RedisProcess], key: &str) -> u16 {
     match servers[0].ask(&format!("CLUSTER KEYSLOT {key}")) {
         Value::Int(slot) => slot.try_into().unwrap(),
         other => panic!("{other:?}"),
     }
 }
 
-/// Has the slot of a key move to the next server.
-fn begin_to_move(servers: &[Server], key: &str) {
-    let (slot, (from, to)) = (slot(servers, key), ends(servers, key));
+/// Starts migrating a key's slot to the next server.
+fn begin_to_move(servers: &[RedisProcess], key: &str) {
+    let (slot, (from, to)) = (slot(servers, key), source_and_target(servers, key));
     let (from, to) = (&servers[from], &servers[to]);
     to.ask(&format!("CLUSTER SETSLOT {slot} IMPORTING {}", from.id()));
     from.ask(&format!("CLUSTER SETSLOT {slot} MIGRATING {}", to.id()));
 }
 
-/// Moves the slot of a key to the next server, as an operator's tool does.
-fn move_slot(servers: &[Server], key: &str) {
+/// Migrates a key's slot to the next server, as a resharding tool does.
+fn move_slot(servers: &[RedisProcess], key: &str) {
     begin_to_move(servers, key);
-    let (slot, (from, to)) = (slot(servers, key), ends(servers, key));
+    let (slot, (from, to)) = (slot(servers, key), source_and_target(servers, key));
     let (from, to) = (&servers[from], &servers[to]);
     loop {
         let Value::Array(keys) = from.ask(&format!("CLUSTER GETKEYSINSLOT {slot} 1")) else {

@@ -1,10 +1,10 @@
-//! An operation on one record does not read the others.
+//! Tests that an operation on one record does not read the other records.
 
 use redis::Value;
 use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, Fence, Term};
 
 use crate::messages::{account, credentials};
-use crate::servers::{Lodging, Server};
+use crate::servers::{RedisFixture, RedisProcess};
 
 const ROOM: &str = "cave@rooms.example";
 
@@ -22,8 +22,8 @@ fn put(name: &str, text: &str) -> DataWrite {
     }
 }
 
-/// The bytes that Redis has sent, and the commands that it has run, also for scripts.
-fn work(server: &Server) -> [u64; 2] {
+/// Bytes sent and commands processed by Redis, including commands in scripts.
+fn work(server: &RedisProcess) -> [u64; 2] {
     let Value::BulkString(stats) = server.ask("INFO stats") else {
         panic!("INFO gives text");
     };
@@ -35,13 +35,13 @@ fn work(server: &Server) -> [u64; 2] {
 }
 
 async fn cost(records: usize) -> [u64; 2] {
-    let (lodging, room) = (Lodging::alone().await, account(ROOM));
-    lodging
+    let (fixture, room) = (RedisFixture::standalone().await, account(ROOM));
+    fixture
         .create_accounts(vec![(room.clone(), credentials())])
         .await
         .unwrap();
     let update = |writes| {
-        lodging.update_data(
+        fixture.update_data(
             DataUpdate {
                 account: room.clone(),
                 writes,
@@ -54,25 +54,25 @@ async fn cost(records: usize) -> [u64; 2] {
     update(names.map(|name| put(&name, &name)).collect())
         .await
         .unwrap();
-    let before = work(&lodging.servers[0]);
+    let before = work(&fixture.servers[0]);
     for round in 0..20 {
         let name = round.to_string();
         update(vec![put(&name, "changed")]).await.unwrap();
         assert_eq!(
-            lodging
+            fixture
                 .read_data(&room, "note", Some(&name))
                 .await
                 .unwrap()
                 .len(),
             1
         );
-        let found = lodging.find_data("rooms.example", "note", vec![term("changed")], 9);
+        let found = fixture.find_data("rooms.example", "note", vec![term("changed")], 9);
         assert_eq!(found.await.unwrap().len(), 1);
         update(vec![DataWrite::Remove { kind: "note", name }])
             .await
             .unwrap();
     }
-    let after = work(&lodging.servers[0]);
+    let after = work(&fixture.servers[0]);
     [after[0] - before[0], after[1] - before[1]]
 }
 

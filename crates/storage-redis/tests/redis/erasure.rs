@@ -1,11 +1,11 @@
-//! Nothing of an account is left when it was removed, whatever went wrong before.
+//! Tests that deleting an account leaves no data in Redis, even after earlier failures.
 
 use redis::Value;
 use rookery_storage::message_log::MessageLog;
 use rookery_storage::{AccountStore, DataStore, DataUpdate, DataWrite, DataWritten, Fence, Term};
 
 use crate::messages::{account, append, credentials, message};
-use crate::servers::{Lodging, Server};
+use crate::servers::{RedisFixture, RedisProcess};
 
 fn update(text: &str, limit: u64) -> DataUpdate {
     DataUpdate {
@@ -23,8 +23,8 @@ fn update(text: &str, limit: u64) -> DataUpdate {
     }
 }
 
-/// Everything that a server has, as text.
-fn everything(server: &Server) -> String {
+/// Dumps all keys and values of a server as text.
+fn dump(server: &RedisProcess) -> String {
     let Value::Array(keys) = server.ask("KEYS *") else {
         panic!()
     };
@@ -49,28 +49,28 @@ fn everything(server: &Server) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_account_leaves_nothing_anywhere() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let [romeo, juliet] = ["romeo@montague.example", "juliet@montague.example"].map(account);
     let new = |account| vec![(account, credentials())];
-    lodging.create_accounts(new(juliet)).await.unwrap();
-    lodging.create_accounts(new(romeo.clone())).await.unwrap();
-    append(&*lodging.store, message(&romeo, 1)).await.unwrap();
-    let written = lodging
+    fixture.create_accounts(new(juliet)).await.unwrap();
+    fixture.create_accounts(new(romeo.clone())).await.unwrap();
+    append(&*fixture.store, message(&romeo, 1)).await.unwrap();
+    let written = fixture
         .update_data(update("montecchi", u64::MAX), Fence::NONE)
         .await;
     assert_eq!(written, Ok(DataWritten::Done));
-    // What it was to be found by, although there was no room.
-    let refused = lodging
+    // An update over the quota must not leave its search terms behind.
+    let refused = fixture
         .update_data(update("montecchi-verona", 1), Fence::NONE)
         .await;
     assert_eq!(refused, Ok(DataWritten::Full));
-    let server = &lodging.servers[0];
-    assert!(!everything(server).contains("verona"));
-    assert!(everything(server).contains("montecchi"));
+    let server = &fixture.servers[0];
+    assert!(!dump(server).contains("verona"));
+    assert!(dump(server).contains("montecchi"));
 
-    assert_eq!(lodging.delete_account(&romeo).await, Ok(true));
-    lodging.erase(&romeo).await.unwrap();
-    let left = everything(server);
+    assert_eq!(fixture.delete_account(&romeo).await, Ok(true));
+    fixture.erase(&romeo).await.unwrap();
+    let left = dump(server);
     for trace in ["romeo", "montecchi"] {
         assert!(!left.contains(trace), "{left}");
     }
@@ -79,21 +79,21 @@ async fn an_account_leaves_nothing_anywhere() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_removal_that_was_cut_short_is_finished_by_the_next_one() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let new = vec![(romeo.clone(), credentials())];
-    lodging.create_accounts(new).await.unwrap();
-    let written = lodging
+    fixture.create_accounts(new).await.unwrap();
+    let written = fixture
         .update_data(update("montecchi", u64::MAX), Fence::NONE)
         .await;
     assert_eq!(written, Ok(DataWritten::Done));
-    // As far as it comes in one step.
-    let server = &lodging.servers[0];
+    // Simulate a deletion that stopped after its first step.
+    let server = &fixture.servers[0];
     for name in ["account", "kinds", "data:card", "terms:card"] {
         server.ask(&format!("DEL rookery:{{romeo@montague.example}}:{name}"));
     }
-    assert!(everything(server).contains("montecchi"));
-    assert_eq!(lodging.delete_account(&romeo).await, Ok(false));
-    let left = everything(server);
+    assert!(dump(server).contains("montecchi"));
+    assert_eq!(fixture.delete_account(&romeo).await, Ok(false));
+    let left = dump(server);
     assert!(!left.contains("romeo"), "{left}");
 }

@@ -1,4 +1,4 @@
-//! What a home writes that is not the home any more changes nothing: the next one has read everything.
+//! Tests that writes of a superseded home are fenced, because the new home has already loaded the account.
 
 use std::sync::Arc;
 
@@ -12,11 +12,11 @@ use rookery_storage::{
 use rookery_storage_redis::RedisStore;
 
 use crate::messages::{account, credentials};
-use crate::servers::Lodging;
+use crate::servers::RedisFixture;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_earlier_home_changes_neither_records_nor_the_roster() {
-    let store = Lodging::alone().await;
+    let store = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     store
         .create_accounts(vec![(romeo.clone(), credentials())])

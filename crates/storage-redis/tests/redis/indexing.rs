@@ -1,4 +1,4 @@
-//! Whoever asks by correspondent finds every row, though rows enter the index only then.
+//! Tests of the correspondent index, which is updated lazily when a query filters by correspondent.
 
 use redis::Value;
 use rookery_storage::message_log::{
@@ -7,19 +7,19 @@ use rookery_storage::message_log::{
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 
 use crate::messages::{START, account, append, message};
-use crate::servers::Lodging;
+use crate::servers::RedisFixture;
 
 const HOME: &str = "rookery:{romeo@montague.example}:home";
 const ROWS: &str = "rookery:{romeo@montague.example}:rows";
 
-/// A message of romeo's with Juliet, or with the Nurse if it has an odd number.
+/// A message between Romeo and Juliet, or between Romeo and the Nurse if `count` is odd.
 fn with_either(count: u64) -> Draft {
     let mut message = message(&account("romeo@montague.example"), count);
     message.with = correspondent(count).with;
     message
 }
 
-/// What is asked for to see only those.
+/// A draft whose `with` is the correspondent of message `count`.
 fn correspondent(count: u64) -> Draft {
     let names = ["juliet@capulet.example", "nurse@capulet.example"];
     message(&account(names[usize::from(count % 2 == 1)]), count)
@@ -32,8 +32,8 @@ fn filter(count: u64) -> Filter {
     }
 }
 
-/// The newest rows with the correspondent of a message.
-async fn newest(lodging: &Lodging, count: u64) -> Vec<Row> {
+/// The newest rows with the correspondent of message `count`.
+async fn newest(fixture: &RedisFixture, count: u64) -> Vec<Row> {
     let query = PageQuery {
         filter: filter(count),
         end: End::Newest,
@@ -41,7 +41,7 @@ async fn newest(lodging: &Lodging, count: u64) -> Vec<Row> {
         ..PageQuery::default()
     };
     let romeo = account("romeo@montague.example");
-    match lodging.page(&romeo, query).await.unwrap() {
+    match fixture.page(&romeo, query).await.unwrap() {
         PageResult::Page(page) => page.rows,
         PageResult::NoSuchRow(id) => panic!("{id}"),
     }
@@ -53,31 +53,31 @@ fn received(rows: &[Row]) -> Vec<u64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_found_by_correspondent_however_many_came_since_the_last_question() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
-    assert_eq!(lodging.count(&romeo, filter(0), 9000).await, Ok(0));
-    // The second lot is more than is entered in one step.
+    assert_eq!(fixture.count(&romeo, filter(0), 9000).await, Ok(0));
+    // The second batch is too large to be indexed in one step.
     for (from, to) in [(0, 10), (10, 1300), (1300, 1301)] {
         let messages = (from..to).map(with_either).collect();
-        lodging.append_drafts(messages).await.unwrap();
+        fixture.append_drafts(messages).await.unwrap();
         for last in [to - 2, to - 1] {
-            let found = received(&newest(&lodging, last).await);
+            let found = received(&newest(&fixture, last).await);
             assert_eq!(found, [last - 4, last - 2, last]);
             let all = usize::try_from(last / 2 + 1).unwrap();
-            assert_eq!(lodging.count(&romeo, filter(last), 9000).await, Ok(all));
+            assert_eq!(fixture.count(&romeo, filter(last), 9000).await, Ok(all));
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_that_go_before_they_are_in_the_index_never_enter_it() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let mut ids = Vec::new();
     for count in [0, 2, 4] {
-        ids.push(append(&*lodging.store, with_either(count)).await.unwrap());
+        ids.push(append(&*fixture.store, with_either(count)).await.unwrap());
     }
-    let replaced = lodging.replace(&romeo, ids[2], "<gone/>".into()).await;
+    let replaced = fixture.replace(&romeo, ids[2], "<gone/>".into()).await;
     assert_eq!(replaced, Ok(true));
     let retention = Retention {
         rows: 2,
@@ -87,32 +87,32 @@ async fn rows_that_go_before_they_are_in_the_index_never_enter_it() {
         removed: 1,
         ..Trimmed::default()
     };
-    assert_eq!(lodging.trim(&romeo, retention, 250).await, Ok(trimmed));
-    assert_eq!(lodging.count(&romeo, filter(0), 250).await, Ok(2));
-    let left = newest(&lodging, 0).await;
+    assert_eq!(fixture.trim(&romeo, retention, 250).await, Ok(trimmed));
+    assert_eq!(fixture.count(&romeo, filter(0), 250).await, Ok(2));
+    let left = newest(&fixture, 0).await;
     assert_eq!(received(&left), [2, 4]);
     assert_eq!(left[1].payload, "<gone/>");
-    // Nor does one stay there that goes later.
+    // A row that is trimmed after indexing leaves the index too.
     let retention = Retention {
         rows: 0,
         ..Retention::forever(START)
     };
-    lodging.trim(&romeo, retention, 250).await.unwrap();
-    assert_eq!(lodging.count(&romeo, filter(0), 250).await, Ok(0));
-    lodging.erase(&romeo).await.unwrap();
-    append(&*lodging.store, with_either(6)).await.unwrap();
-    assert_eq!(received(&newest(&lodging, 0).await), [6]);
+    fixture.trim(&romeo, retention, 250).await.unwrap();
+    assert_eq!(fixture.count(&romeo, filter(0), 250).await, Ok(0));
+    fixture.erase(&romeo).await.unwrap();
+    append(&*fixture.store, with_either(6)).await.unwrap();
+    assert_eq!(received(&newest(&fixture, 0).await), [6]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_of_an_earlier_version_are_found_among_new_ones() {
-    let lodging = Lodging::alone().await;
-    let server = &lodging.servers[0];
+    let fixture = RedisFixture::standalone().await;
+    let server = &fixture.servers[0];
     for count in [0, 2] {
-        append(&*lodging.store, with_either(count)).await.unwrap();
+        append(&*fixture.store, with_either(count)).await.unwrap();
     }
-    assert_eq!(received(&newest(&lodging, 0).await), [0, 2]);
-    // An earlier version had the same index, wrote no entries beside the rows, and kept no note of them.
+    assert_eq!(received(&newest(&fixture, 0).await), [0, 2]);
+    // An earlier version had the same index, but stored neither index entries with the rows nor the `indexed` field.
     let Value::Array(rows) = server.ask(&format!("XRANGE {ROWS} - +")) else {
         panic!()
     };
@@ -126,16 +126,16 @@ async fn rows_of_an_earlier_version_are_found_among_new_ones() {
         command.arg(ROWS).arg(place).arg("r").arg(&fields[1]);
         command.exec(&mut connection).unwrap();
     }
-    assert_eq!(received(&newest(&lodging, 0).await), [0, 2]);
-    append(&*lodging.store, with_either(4)).await.unwrap();
-    assert_eq!(received(&newest(&lodging, 0).await), [0, 2, 4]);
+    assert_eq!(received(&newest(&fixture, 0).await), [0, 2]);
+    append(&*fixture.store, with_either(4)).await.unwrap();
+    assert_eq!(received(&newest(&fixture, 0).await), [0, 2, 4]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_found_by_correspondent_though_memory_is_full() {
-    let lodging = Lodging::alone().await;
-    append(&*lodging.store, with_either(0)).await.unwrap();
-    lodging.servers[0].ask("CONFIG SET maxmemory 1");
-    append(&*lodging.store, with_either(2)).await.unwrap_err();
-    assert_eq!(received(&newest(&lodging, 0).await), [0]);
+    let fixture = RedisFixture::standalone().await;
+    append(&*fixture.store, with_either(0)).await.unwrap();
+    fixture.servers[0].ask("CONFIG SET maxmemory 1");
+    append(&*fixture.store, with_either(2)).await.unwrap_err();
+    assert_eq!(received(&newest(&fixture, 0).await), [0]);
 }

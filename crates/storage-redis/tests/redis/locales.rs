@@ -1,5 +1,5 @@
-//! Redis compares texts in Lua as the locale of its environment has it. In Danish and Norwegian `aa` comes after `z`, and so
-//! `00aa` after `00b0`.
+//! Tests with a Danish locale. Lua in Redis compares strings by the process's locale.
+//! In Danish and Norwegian `aa` sorts after `z`, so `00aa` sorts after `00b0`.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,9 +9,9 @@ use rookery_storage::message_log::{MessageLog, Opened};
 use rookery_testkit::Redis;
 
 use crate::messages::{START, account, append, message, owed};
-use crate::servers::{Lodging, Server};
+use crate::servers::{RedisFixture, RedisProcess};
 
-/// The folder of the locales, which are made once; none where the sources of locales are not installed (Debian: `locales`).
+/// Directory of the compiled locale, built once. `None` if the locale sources are missing (Debian: `locales`).
 fn locales() -> Option<&'static PathBuf> {
     static LOCALES: OnceLock<Option<PathBuf>> = OnceLock::new();
     let make = || {
@@ -26,25 +26,25 @@ fn locales() -> Option<&'static PathBuf> {
     LOCALES.get_or_init(make).as_ref()
 }
 
-/// A store on a server that speaks Danish.
-async fn danish() -> Lodging {
+/// A store on a server with the Danish locale.
+async fn danish() -> RedisFixture {
     let Some(locales) = locales() else {
-        eprintln!("not in Danish: the sources of locales are missing (Debian: locales)");
-        return Lodging::alone().await;
+        eprintln!("Danish locale not used: the locale sources are missing (Debian: locales)");
+        return RedisFixture::standalone().await;
     };
     let environment = [
         ("LOCPATH", locales.clone()),
         ("LC_ALL", "da_DK.UTF-8".into()),
     ];
-    let server = Server::start_in(&Redis::program(), &[], &environment);
+    let server = RedisProcess::start_in(&Redis::program(), &[], &environment);
     let sorts = server.ask("EVAL return('00b0'<'00aa') 0");
-    assert_eq!(sorts, redis::Value::Int(1), "it does not sort as Danes do");
-    Lodging::on(server).await
+    assert_eq!(sorts, redis::Value::Int(1), "the Danish collation is not in effect");
+    RedisFixture::on(server).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn later_homes_open_a_log_and_earlier_ones_do_not() {
-    let lodging = danish().await;
+    let fixture = danish().await;
     let romeo = account("romeo@montague.example");
     let epochs = [
         0x99,
@@ -64,10 +64,10 @@ async fn later_homes_open_a_log_and_earlier_ones_do_not() {
     let mut before = 0;
     for epoch in epochs {
         for home in [epoch, epoch] {
-            let opened = lodging.open(&romeo, home).await.unwrap();
+            let opened = fixture.open(&romeo, home).await.unwrap();
             assert!(matches!(opened, Opened::Home(_)), "{home:x}: {opened:?}");
         }
-        let opened = lodging.open(&romeo, before).await.unwrap();
+        let opened = fixture.open(&romeo, before).await.unwrap();
         assert_eq!(opened, Opened::Fenced { epoch }, "{before:x}");
         before = epoch;
     }
@@ -75,19 +75,19 @@ async fn later_homes_open_a_log_and_earlier_ones_do_not() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_appended_again_counts_once_at_any_time() {
-    let lodging = danish().await;
+    let fixture = danish().await;
     let romeo = account("romeo@montague.example");
     let mut before = None;
     for count in 0..500 {
         let mut message = message(&romeo, count);
-        // Some minutes later each time.
+        // Advance the time by a few minutes per message.
         message.received = START + count * 0x5_aaaa;
-        let id = append(&*lodging.store, message.clone()).await.unwrap();
+        let id = append(&*fixture.store, message.clone()).await.unwrap();
         assert!(before < Some(id));
-        assert_eq!(append(&*lodging.store, message).await, Ok(id), "{count}");
+        assert_eq!(append(&*fixture.store, message).await, Ok(id), "{count}");
         before = Some(id);
     }
-    assert_eq!(owed(&*lodging.store, &romeo).await, 500);
+    assert_eq!(owed(&*fixture.store, &romeo).await, 500);
 }
 
 rookery_storage::message_log_suite!(async || danish().await);

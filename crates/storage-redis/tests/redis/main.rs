@@ -1,8 +1,8 @@
-//! The store in Redis, on real servers.
+//! Integration tests of the Redis store against real Redis processes.
 
 #![cfg(test)]
 
-mod answers;
+mod read_sizes;
 mod backup;
 mod clusters;
 mod costs;
@@ -10,15 +10,15 @@ mod disks;
 mod erasure;
 mod faults;
 mod fences;
-mod hostile;
+mod special_characters;
 mod indexing;
 mod locales;
 mod messages;
 mod opening;
 mod proxies;
-mod secured;
+mod security;
 mod sentinels;
 mod servers;
-mod services;
+mod managed_services;
 mod suite;
 mod times;

@@ -1,4 +1,4 @@
-//! Messages that are appended.
+//! Helpers that build and append test messages.
 
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
@@ -7,14 +7,14 @@ use rookery_storage::message_log::{
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{Credentials, ScramKeys, StoreError};
 
-/// When the first message is received, in milliseconds since 1970.
+/// Receive time of the first message, in milliseconds since the Unix epoch.
 pub(crate) const START: u64 = 1_700_000_000_000;
 
 pub(crate) fn account(text: &str) -> BareJid {
     BareJid::parse(text).unwrap()
 }
 
-/// A message for the archive of an account, and owed to it.
+/// A message that is both archived for the account and owed to it.
 pub(crate) fn message(account: &BareJid, count: u64) -> Draft {
     Draft {
         ingress: IngressId { session: 1, count },
@@ -35,7 +35,7 @@ pub(crate) async fn append(log: &impl MessageLog, message: Draft) -> Result<RowI
     }
 }
 
-/// How many rows an account is owed.
+/// Number of owed rows of an account.
 pub(crate) async fn owed(log: &impl MessageLog, account: &BareJid) -> usize {
     log.read_owed(account, None, 100_000).await.unwrap().len()
 }

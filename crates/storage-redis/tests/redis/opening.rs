@@ -1,4 +1,4 @@
-//! Servers that cannot be used are told of, with what to do.
+//! Tests that an unusable Redis server is reported with an error that explains the fix.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -7,79 +7,79 @@ use rookery_storage_redis::{Config, Durability, RedisStore};
 use rookery_telemetry::Registry;
 use tokio::runtime::Handle;
 
-use crate::servers::{Lodging, Server};
+use crate::servers::{RedisFixture, RedisProcess};
 
-/// What is said of a server by a store that is configured so.
-async fn said(arguments: &[&str], change: impl FnOnce(&mut Config)) -> String {
-    let server = Server::start(arguments);
+/// The store's health error for a server started with `arguments`, after `change` to the configuration.
+async fn error_text(arguments: &[&str], change: impl FnOnce(&mut Config)) -> String {
+    let server = RedisProcess::start(arguments);
     let mut config = Config {
         urls: vec![server.url()],
         ..Config::default()
     };
     change(&mut config);
-    let lodging = Lodging::open(&config, vec![server]).await;
-    lodging.health().unwrap_err().to_string()
+    let fixture = RedisFixture::open(&config, vec![server]).await;
+    fixture.health().unwrap_err().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_evicts_data_is_refused() {
     let arguments = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
-    let said = said(&arguments, |config| config.durability = Durability::Reply).await;
-    assert!(said.contains("set maxmemory-policy noeviction"), "{said}");
+    let error_text = error_text(&arguments, |config| config.durability = Durability::Reply).await;
+    assert!(error_text.contains("set maxmemory-policy noeviction"), "{error_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_replicas_and_without_a_file_is_refused_by_those_who_wait() {
-    let said = said(&[], |_| {}).await;
+    let error_text = error_text(&[], |_| {}).await;
     assert!(
-        said.contains("Redis has 0 replicas and writes wait for 1"),
-        "{said}"
+        error_text.contains("Redis has 0 replicas and writes wait for 1"),
+        "{error_text}"
     );
-    assert!(said.contains("set appendonly yes"), "{said}");
+    assert!(error_text.contains("set appendonly yes"), "{error_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_syncs_every_second_is_refused_by_those_who_wait_for_disks() {
     let arguments = ["--appendonly", "yes", "--appendfsync", "everysec"];
-    let said = said(&arguments, |config| {
+    let error_text = error_text(&arguments, |config| {
         config.durability = Durability::WaitAof;
         config.replicas = 0;
     });
-    let said = said.await;
-    assert!(said.contains("needs appendfsync always"), "{said}");
+    let error_text = error_text.await;
+    assert!(error_text.contains("needs appendfsync always"), "{error_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_may_come_after_the_store() {
-    let mut server = Server::start(&[]);
+    let mut server = RedisProcess::start(&[]);
     server.kill();
     let config = Config {
         urls: vec![server.url()],
         durability: Durability::Reply,
         ..Config::default()
     };
-    let mut lodging = Lodging::open(&config, vec![server]).await;
-    let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("check store.redis.urls"), "{said}");
-    assert!(lodging.servers[0].run());
-    while lodging.health().is_err() {
+    let mut fixture = RedisFixture::open(&config, vec![server]).await;
+    let error_text = fixture.health().unwrap_err().to_string();
+    assert!(error_text.contains("check store.redis.urls"), "{error_text}");
+    assert!(fixture.servers[0].run());
+    while fixture.health().is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_is_no_server_to_write_to() {
-    let primary = Server::durable(&[]);
-    let replica = Server::replica_of(&primary).await;
+    let primary = RedisProcess::durable(&[]);
+    let replica = RedisProcess::replica_of(&primary).await;
     let config = Config {
         urls: vec![replica.url()],
         durability: Durability::Reply,
         connect_timeout_ms: NonZeroU32::new(5000).unwrap(),
         ..Config::default()
     };
-    let lodging = Lodging::open(&config, vec![primary, replica]).await;
-    let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("is not a primary"), "{said}");
+    let fixture = RedisFixture::open(&config, vec![primary, replica]).await;
+    let error_text = fixture.health().unwrap_err().to_string();
+    assert!(error_text.contains("is not a primary"), "{error_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -90,27 +90,27 @@ async fn files_that_cannot_be_used_end_the_start() {
         let opened = RedisStore::open(&config, Handle::current(), &Registry::new()).await;
         opened.unwrap_err().to_string()
     };
-    let said = open(|config| config.password_file = Some("/nowhere".into())).await;
+    let error_text = open(|config| config.password_file = Some("/nowhere".into())).await;
     assert!(
-        said.starts_with("store.redis.password_file: /nowhere cannot be read"),
-        "{said}"
+        error_text.starts_with("store.redis.password_file: /nowhere cannot be read"),
+        "{error_text}"
     );
-    let said = open(|config| config.password_file = Some("/dev/null".into())).await;
+    let error_text = open(|config| config.password_file = Some("/dev/null".into())).await;
     assert!(
-        said.contains("must have the password in its first line"),
-        "{said}"
+        error_text.contains("must have the password in its first line"),
+        "{error_text}"
     );
-    let said = open(|config| {
+    let error_text = open(|config| {
         config.urls = vec!["rediss://localhost".to_owned()];
         config.tls.ca = Some("/nowhere".into());
     });
     assert!(
-        said.await
+        error_text.await
             .starts_with("store.redis.tls.ca: /nowhere cannot be read")
     );
-    let said = open(|config| config.replicas = 0).await;
+    let error_text = open(|config| config.replicas = 0).await;
     assert!(
-        said.starts_with("store.redis.replicas must be at least 1"),
-        "{said}"
+        error_text.starts_with("store.redis.replicas must be at least 1"),
+        "{error_text}"
     );
 }

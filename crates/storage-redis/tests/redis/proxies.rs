@@ -1,4 +1,4 @@
-//! A primary behind an address that leads to another server one day, while the connections that there are stay.
+//! Tests of a failover behind a proxy, where existing connections stay on the former primary.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -8,28 +8,28 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
 use crate::messages::{account, append, message, owed};
-use crate::servers::{Lodging, Server};
+use crate::servers::{RedisFixture, RedisProcess};
 
-const COUNT: &str = "XLEN rookery:{romeo@montague.example}:rows";
+const COUNT_ROWS: &str = "XLEN rookery:{romeo@montague.example}:rows";
 
 /// A proxy on loopback.
-struct Proxy {
+struct FailoverProxy {
     port: u16,
-    /// Where new connections go.
+    /// Port that new connections are forwarded to.
     to: Arc<AtomicU16>,
-    /// Somebody who never answers.
+    /// A listener that never answers.
     silence: std::net::TcpListener,
 }
 
-impl Proxy {
-    async fn start(to: &Server) -> Self {
+impl FailoverProxy {
+    async fn start(to: &RedisProcess) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
         let (to, runtime) = (Arc::new(AtomicU16::new(to.port)), Handle::current());
         let target = Arc::clone(&to);
         runtime.clone().spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                runtime.spawn(carry(client, target.load(Ordering::SeqCst)));
+                runtime.spawn(forward(client, target.load(Ordering::SeqCst)));
             }
         });
         let silence = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -37,92 +37,92 @@ impl Proxy {
     }
 }
 
-/// Carries what two say to each other, until one of them has enough.
-async fn carry(mut client: TcpStream, port: u16) {
+/// Forwards bytes in both directions until the connection closes.
+async fn forward(mut client: TcpStream, port: u16) {
     let mut server = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
     drop(tokio::io::copy_bidirectional(&mut client, &mut server).await);
 }
 
-/// How many rows there are at first: enough for all connections to be used.
+/// Initial number of rows: enough to use all connections.
 const ROWS: u64 = 4;
 
-/// A store whose primary has rows that its replica may have, too; and then the replica is the primary, the proxy leads there, and
-/// the former one is a replica that still has all its clients.
-async fn switched(replicated: bool) -> (Lodging, Proxy) {
-    let former = Server::start(&[]);
-    let next = Server::replica_of(&former).await;
-    let proxy = Proxy::start(&former).await;
+/// Appends rows, which reach the replica only if `replicated`. Then promotes the replica and points the proxy at it.
+/// The former primary becomes a replica and keeps its client connections.
+async fn after_failover(replicated: bool) -> (RedisFixture, FailoverProxy) {
+    let former = RedisProcess::start(&[]);
+    let next = RedisProcess::replica_of(&former).await;
+    let proxy = FailoverProxy::start(&former).await;
     let config = Config {
         urls: vec![format!("redis://127.0.0.1:{}", proxy.port)],
         durability: Durability::Reply,
         ..Config::default()
     };
-    let lodging = Lodging::open(&config, vec![former, next]).await;
-    assert_eq!(lodging.health(), Ok(()));
+    let fixture = RedisFixture::open(&config, vec![former, next]).await;
+    assert_eq!(fixture.health(), Ok(()));
     let romeo = account("romeo@montague.example");
-    let [former, next] = lodging.servers.as_slice() else {
+    let [former, next] = fixture.servers.as_slice() else {
         panic!()
     };
     if !replicated {
         next.ask("REPLICAOF NO ONE");
     }
     for count in 0..ROWS {
-        append(&*lodging.store, message(&romeo, count))
+        append(&*fixture.store, message(&romeo, count))
             .await
             .unwrap();
     }
-    assert_eq!(owed(&*lodging.store, &romeo).await, 4);
+    assert_eq!(owed(&*fixture.store, &romeo).await, 4);
     if replicated {
-        next.until(COUNT, |answer| answer == "int(4)").await;
+        next.until(COUNT_ROWS, |answer| answer == "int(4)").await;
         next.ask("REPLICAOF NO ONE");
     }
-    // What it has stays: its own primary does not answer.
+    // The former primary keeps its data, because its new primary never answers.
     let silence = proxy.silence.local_addr().unwrap().port();
     former.ask(&format!("REPLICAOF 127.0.0.1 {silence}"));
     proxy.to.store(next.port, Ordering::SeqCst);
-    (lodging, proxy)
+    (fixture, proxy)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_primary_takes_no_writes_and_is_not_read_after_the_next_one() {
-    let (lodging, _proxy) = switched(true).await;
+    let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");
-    append(&*lodging.store, message(&romeo, ROWS))
+    append(&*fixture.store, message(&romeo, ROWS))
         .await
         .unwrap();
-    assert_eq!(owed(&*lodging.store, &romeo).await, 5);
-    lodging.servers[1]
-        .until(COUNT, |answer| answer == "int(5)")
+    assert_eq!(owed(&*fixture.store, &romeo).await, 5);
+    fixture.servers[1]
+        .until(COUNT_ROWS, |answer| answer == "int(5)")
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_only_a_former_primary_has_is_not_confirmed_again() {
-    let (lodging, _proxy) = switched(false).await;
+    let (fixture, _proxy) = after_failover(false).await;
     let romeo = account("romeo@montague.example");
-    // Nothing has to be written for it there.
+    // These are duplicates on the former primary, so they need no write there.
     for count in 0..ROWS {
-        append(&*lodging.store, message(&romeo, count))
+        append(&*fixture.store, message(&romeo, count))
             .await
             .unwrap();
     }
-    lodging.servers[1]
-        .until(COUNT, |answer| answer == "int(4)")
+    fixture.servers[1]
+        .until(COUNT_ROWS, |answer| answer == "int(4)")
         .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_former_primary_is_noticed_by_those_who_only_read() {
-    let (lodging, _proxy) = switched(true).await;
+    let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");
     let config = Config {
-        urls: vec![lodging.servers[1].url()],
+        urls: vec![fixture.servers[1].url()],
         durability: Durability::Reply,
         ..Config::default()
     };
-    let other = Lodging::open(&config, Vec::new()).await;
+    let other = RedisFixture::open(&config, Vec::new()).await;
     append(&*other.store, message(&romeo, ROWS)).await.unwrap();
-    while owed(&*lodging.store, &romeo).await < 5 {
+    while owed(&*fixture.store, &romeo).await < 5 {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
 }

@@ -1,4 +1,4 @@
-//! A primary that Sentinels know, and its loss.
+//! Tests of primary discovery and failover with Redis Sentinel.
 
 use std::num::NonZeroU32;
 
@@ -6,19 +6,19 @@ use rookery_storage::message_log::LogReads as _;
 use rookery_storage_redis::{Config, Mode};
 
 use crate::messages::{account, append, message};
-use crate::servers::{Lodging, Server};
+use crate::servers::{RedisFixture, RedisProcess};
 
-/// As many messages are confirmed before the primary is killed, and as many after that.
+/// Number of messages confirmed before the primary is killed, and again after.
 const CONFIRMED: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_was_confirmed_outlives_the_primary_and_appends_go_on() {
-    let primary = Server::durable(&[]);
+    let primary = RedisProcess::durable(&[]);
     let replicas = [
-        Server::replica_of(&primary).await,
-        Server::replica_of(&primary).await,
+        RedisProcess::replica_of(&primary).await,
+        RedisProcess::replica_of(&primary).await,
     ];
-    let sentinel = Server::sentinel_of(&primary);
+    let sentinel = RedisProcess::sentinel_of(&primary);
     sentinel
         .until("SENTINEL REPLICAS rookery", |answer| {
             replicas
@@ -26,7 +26,7 @@ async fn what_was_confirmed_outlives_the_primary_and_appends_go_on() {
                 .all(|replica| answer.contains(&replica.port.to_string()))
         })
         .await;
-    let mut gone = Server::start(&[]);
+    let mut gone = RedisProcess::start(&[]);
     gone.kill();
     let config = Config {
         mode: Mode::Sentinel,
@@ -37,40 +37,40 @@ async fn what_was_confirmed_outlives_the_primary_and_appends_go_on() {
         ..Config::default()
     };
     let [first, second] = replicas;
-    let mut lodging = Lodging::open(&config, vec![primary, first, second, sentinel]).await;
-    assert_eq!(lodging.health(), Ok(()));
+    let mut fixture = RedisFixture::open(&config, vec![primary, first, second, sentinel]).await;
+    assert_eq!(fixture.health(), Ok(()));
     let romeo = account("romeo@montague.example");
     let mut ids = Vec::new();
     for nth in 0..CONFIRMED {
-        let appended = append(&*lodging.store, message(&romeo, nth)).await;
+        let appended = append(&*fixture.store, message(&romeo, nth)).await;
         ids.push(appended.unwrap());
     }
     // One replica has confirmed them. The Sentinel may promote the other one.
-    for replica in &lodging.servers[1..3] {
+    for replica in &fixture.servers[1..3] {
         let rows = "XLEN rookery:{romeo@montague.example}:rows";
         let all = format!("int({CONFIRMED})");
         replica.until(rows, |answer| answer == all).await;
     }
-    lodging.servers[0].kill();
+    fixture.servers[0].kill();
     for nth in CONFIRMED..2 * CONFIRMED {
-        let appended = append(&*lodging.store, message(&romeo, nth)).await;
+        let appended = append(&*fixture.store, message(&romeo, nth)).await;
         ids.push(appended.unwrap());
     }
-    let kept = lodging.read_owed(&romeo, None, 1000).await.unwrap();
+    let kept = fixture.read_owed(&romeo, None, 1000).await.unwrap();
     assert_eq!(kept.iter().map(|row| row.id).collect::<Vec<_>>(), ids);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sentinel_that_does_not_know_the_name_is_told_of() {
-    let primary = Server::durable(&[]);
-    let sentinel = Server::sentinel_of(&primary);
+    let primary = RedisProcess::durable(&[]);
+    let sentinel = RedisProcess::sentinel_of(&primary);
     let config = Config {
         mode: Mode::Sentinel,
         urls: vec![sentinel.url()],
         sentinel_master: "raven".to_owned(),
         ..Config::default()
     };
-    let lodging = Lodging::open(&config, vec![primary, sentinel]).await;
-    let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("has no primary named \"raven\""), "{said}");
+    let fixture = RedisFixture::open(&config, vec![primary, sentinel]).await;
+    let error_text = fixture.health().unwrap_err().to_string();
+    assert!(error_text.contains("has no primary named \"raven\""), "{error_text}");
 }

@@ -1,4 +1,4 @@
-//! Real servers, started for one test and ended by their handles.
+//! Test fixtures: Redis processes that are started per test and killed on drop.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
@@ -16,11 +16,11 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
-/// How long a server may take for anything.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout for a server to reach an expected state.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A server.
-pub(crate) struct Server {
+/// A Redis or Sentinel process.
+pub(crate) struct RedisProcess {
     program: PathBuf,
     pub(crate) port: u16,
     pub(crate) directory: TempDir,
@@ -29,38 +29,38 @@ pub(crate) struct Server {
     child: Option<Child>,
 }
 
-/// A store, with the servers that it lives on.
-pub(crate) struct Lodging {
+/// A store and the Redis processes that it uses.
+pub(crate) struct RedisFixture {
     pub(crate) store: Arc<RedisStore>,
     pub(crate) registry: Registry,
-    pub(crate) servers: Vec<Server>,
+    pub(crate) servers: Vec<RedisProcess>,
 }
 
-/// A port that nobody has at the moment.
+/// A currently unused port.
 pub(crate) fn free_port() -> u16 {
     loop {
         let port = rookery_testkit::free_address().unwrap().port();
-        // A member of a cluster listens 10000 above, too.
+        // A Redis Cluster node also listens on its port + 10000.
         if TcpListener::bind(("127.0.0.1", port + 10_000)).is_ok() {
             return port;
         }
     }
 }
 
-// === impl Server ===
+// === impl RedisProcess ===
 
-impl Server {
-    /// Starts a server with further arguments.
+impl RedisProcess {
+    /// Starts a server with extra arguments.
     pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::start_program(&Redis::program(), arguments)
     }
 
-    /// Starts this one.
+    /// Starts the given server binary.
     pub(crate) fn start_program(program: &Path, arguments: &[&str]) -> Self {
         Self::start_in(program, arguments, &[])
     }
 
-    /// Starts this one with more in its environment.
+    /// Starts the given server binary with extra environment variables.
     pub(crate) fn start_in(
         program: &Path,
         arguments: &[&str],
@@ -88,7 +88,7 @@ impl Server {
         Self::start(&[&["--appendonly", "yes"], arguments].concat())
     }
 
-    /// Starts a replica of another.
+    /// Starts a replica of `primary`.
     pub(crate) async fn replica_of(primary: &Self) -> Self {
         let port = primary.port.to_string();
         let replica = Self::start_program(
@@ -122,7 +122,7 @@ impl Server {
         sentinel
     }
 
-    /// Starts it, again perhaps; whether it could.
+    /// Starts or restarts the process. Returns whether it became ready.
     pub(crate) fn run(&mut self) -> bool {
         let sentinel = self.directory.path().join("sentinel.conf");
         let mut command = Command::new(&self.program);
@@ -154,12 +154,12 @@ impl Server {
             line.contains("Ready to accept connections") || line.contains("monitor master")
         });
         self.child = Some(child);
-        // It must not wait for a reader of its log.
+        // Drain the log, so that the server never blocks on it.
         std::thread::spawn(move || lines.for_each(drop));
         ready
     }
 
-    /// Kills it.
+    /// Kills the process.
     pub(crate) fn kill(&mut self) {
         if let Some(mut child) = self.child.take() {
             child.kill().unwrap();
@@ -167,7 +167,7 @@ impl Server {
         }
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     pub(crate) fn signal(&self, signal: &str) {
         let pid = self.child.as_ref().unwrap().id().to_string();
         assert!(
@@ -187,7 +187,7 @@ impl Server {
         self.directory.path()
     }
 
-    /// Its name in a cluster.
+    /// The node id in a Redis Cluster.
     pub(crate) fn id(&self) -> String {
         match self.ask("CLUSTER MYID") {
             Value::BulkString(bytes) => String::from_utf8(bytes).unwrap(),
@@ -195,7 +195,7 @@ impl Server {
         }
     }
 
-    /// Asks it something.
+    /// Runs a command and returns the reply.
     pub(crate) fn ask(&self, words: &str) -> Value {
         let mut words = words.split(' ');
         let mut command: Cmd = redis::cmd(words.next().unwrap());
@@ -208,7 +208,7 @@ impl Server {
             .unwrap()
     }
 
-    /// Asks it something until the answer is as it shall be.
+    /// Repeats a command until its reply satisfies `holds`.
     pub(crate) async fn until(&self, words: &str, holds: impl Fn(&str) -> bool) {
         let started = Instant::now();
         loop {
@@ -220,23 +220,23 @@ impl Server {
             if holds(&answer) {
                 return;
             }
-            assert!(started.elapsed() < PATIENCE, "{words}: {answer}");
+            assert!(started.elapsed() < WAIT_TIMEOUT, "{words}: {answer}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
 }
 
-impl Drop for Server {
+impl Drop for RedisProcess {
     fn drop(&mut self) {
         self.kill();
     }
 }
 
-// === impl Lodging ===
+// === impl RedisFixture ===
 
-impl Lodging {
+impl RedisFixture {
     /// A store on these servers.
-    pub(crate) async fn open(config: &Config, servers: Vec<Server>) -> Self {
+    pub(crate) async fn open(config: &Config, servers: Vec<RedisProcess>) -> Self {
         let registry = Registry::new();
         let store = RedisStore::open(config, Handle::current(), &registry)
             .await
@@ -248,13 +248,13 @@ impl Lodging {
         }
     }
 
-    /// A store on one server that confirms by itself.
-    pub(crate) async fn alone() -> Self {
-        Self::on(Server::start(&[])).await
+    /// A store on one new server, without waiting for replicas.
+    pub(crate) async fn standalone() -> Self {
+        Self::on(RedisProcess::start(&[])).await
     }
 
-    /// The same on this server.
-    pub(crate) async fn on(server: Server) -> Self {
+    /// A store on `server`, without waiting for replicas.
+    pub(crate) async fn on(server: RedisProcess) -> Self {
         let config = Config {
             urls: vec![server.url()],
             durability: Durability::Reply,
@@ -264,7 +264,7 @@ impl Lodging {
     }
 }
 
-impl Deref for Lodging {
+impl Deref for RedisFixture {
     type Target = RedisStore;
 
     fn deref(&self) -> &RedisStore {
@@ -272,16 +272,16 @@ impl Deref for Lodging {
     }
 }
 
-/// Three servers that are a cluster.
-pub(crate) async fn cluster(arguments: &[&str]) -> Vec<Server> {
+/// Starts a Redis Cluster of three primaries.
+pub(crate) async fn cluster(arguments: &[&str]) -> Vec<RedisProcess> {
     let own = ["--cluster-enabled", "yes", "--cluster-node-timeout", "2000"];
-    let servers: Vec<Server> = (0..3)
-        .map(|_| Server::durable(&[&own, arguments].concat()))
+    let servers: Vec<RedisProcess> = (0..3)
+        .map(|_| RedisProcess::durable(&[&own, arguments].concat()))
         .collect();
     for (server, slots) in servers.iter().zip(["0 5460", "5461 10922", "10923 16383"]) {
         server.ask(&format!("CLUSTER ADDSLOTSRANGE {slots}"));
     }
-    // Members have epochs of their own, which they would otherwise have to settle.
+    // Assign distinct config epochs, so that the nodes need not resolve collisions.
     for (epoch, server) in (1..).zip(&servers) {
         server.ask(&format!("CLUSTER SET-CONFIG-EPOCH {epoch}"));
     }
@@ -298,11 +298,11 @@ pub(crate) async fn cluster(arguments: &[&str]) -> Vec<Server> {
     servers
 }
 
-/// Three servers that are a cluster, and then a replica of each.
-pub(crate) async fn replicated_cluster() -> Vec<Server> {
+/// Starts a Redis Cluster. Returns three primaries, followed by one replica of each.
+pub(crate) async fn replicated_cluster() -> Vec<RedisProcess> {
     let mut servers = cluster(&[]).await;
     for nth in 0..3 {
-        let replica = Server::durable(&["--cluster-enabled", "yes"]);
+        let replica = RedisProcess::durable(&["--cluster-enabled", "yes"]);
         let primary = &servers[nth];
         let id = primary.id();
         replica.ask(&format!("CLUSTER MEET 127.0.0.1 {}", primary.port));

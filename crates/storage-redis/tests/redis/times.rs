@@ -1,4 +1,4 @@
-//! Archives are searched by the time that readers see, also when the clock has gone back.
+//! Tests that archive queries and retention use the receive time, even after the clock has gone back.
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
@@ -6,11 +6,11 @@ use rookery_storage::message_log::{
 };
 
 use crate::messages::{START, account, append, message, owed};
-use crate::servers::Lodging;
+use crate::servers::RedisFixture;
 
 const HOUR: u64 = 60 * 60 * 1000;
 
-/// When messages were received, by a clock that goes back twice, and a little.
+/// Receive times from a clock that jumps back twice, and once by a millisecond.
 const TIMES: [u64; 14] = [
     0,
     10,
@@ -28,22 +28,22 @@ const TIMES: [u64; 14] = [
     3 * HOUR + 1,
 ];
 
-/// Romeo's archive: messages with Juliet and the Nurse, in turn.
-async fn fill(lodging: &Lodging) -> Vec<Row> {
+/// Fills Romeo's archive with messages that alternate between Juliet and the Nurse.
+async fn fill(fixture: &RedisFixture) -> Vec<Row> {
     let romeo = account("romeo@montague.example");
     let names = ["juliet@capulet.example", "nurse@capulet.example"];
     for (count, (time, with)) in (0..).zip(TIMES.into_iter().zip(names.into_iter().cycle())) {
         let mut message = message(&romeo, count);
         message.received = START + time;
         message.with = Jid::parse(with).unwrap();
-        append(&*lodging.store, message).await.unwrap();
+        append(&*fixture.store, message).await.unwrap();
     }
-    page(lodging, Filter::default(), End::Oldest, 100)
+    page(fixture, Filter::default(), End::Oldest, 100)
         .await
         .rows
 }
 
-async fn page(lodging: &Lodging, filter: Filter, end: End, limit: usize) -> Page {
+async fn page(fixture: &RedisFixture, filter: Filter, end: End, limit: usize) -> Page {
     let query = PageQuery {
         filter,
         end,
@@ -51,13 +51,13 @@ async fn page(lodging: &Lodging, filter: Filter, end: End, limit: usize) -> Page
         ..PageQuery::default()
     };
     let romeo = account("romeo@montague.example");
-    match lodging.page(&romeo, query).await.unwrap() {
+    match fixture.page(&romeo, query).await.unwrap() {
         PageResult::Page(page) => page,
         PageResult::NoSuchRow(id) => panic!("{id}"),
     }
 }
 
-/// All filters by some times, with and without a correspondent.
+/// All combinations of several start and end times, with and without a correspondent.
 fn filters() -> impl Iterator<Item = Filter> {
     let times = [
         None,
@@ -89,8 +89,8 @@ fn matches(filter: &Filter, row: &Row) -> bool {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_are_found_and_counted_by_the_time_that_readers_see() {
-    let lodging = Lodging::alone().await;
-    let (romeo, all) = (account("romeo@montague.example"), fill(&lodging).await);
+    let fixture = RedisFixture::standalone().await;
+    let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
     assert!(all.is_sorted_by_key(|row| row.id));
     for filter in filters() {
         let expected: Vec<Row> = all
@@ -100,9 +100,9 @@ async fn rows_are_found_and_counted_by_the_time_that_readers_see() {
             .collect();
         for limit in [0, 1, 3, expected.len(), 100] {
             let some = limit.min(expected.len());
-            let oldest = page(&lodging, filter.clone(), End::Oldest, limit).await;
+            let oldest = page(&fixture, filter.clone(), End::Oldest, limit).await;
             assert_eq!(oldest.rows, expected[..some], "{filter:?}");
-            let newest = page(&lodging, filter.clone(), End::Newest, limit).await;
+            let newest = page(&fixture, filter.clone(), End::Newest, limit).await;
             assert_eq!(newest.rows, expected[expected.len() - some..], "{filter:?}");
             let complete = some == expected.len();
             assert_eq!(
@@ -110,7 +110,7 @@ async fn rows_are_found_and_counted_by_the_time_that_readers_see() {
                 (complete, complete),
                 "{filter:?}"
             );
-            let count = lodging.count(&romeo, filter.clone(), limit.max(1)).await;
+            let count = fixture.count(&romeo, filter.clone(), limit.max(1)).await;
             assert_eq!(count, Ok(expected.len().min(limit.max(1))), "{filter:?}");
         }
     }
@@ -118,8 +118,8 @@ async fn rows_are_found_and_counted_by_the_time_that_readers_see() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rows_leave_by_the_time_that_readers_see() {
-    let lodging = Lodging::alone().await;
-    let (romeo, all) = (account("romeo@montague.example"), fill(&lodging).await);
+    let fixture = RedisFixture::standalone().await;
+    let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
     let retention = Retention {
         now: START + 2 * HOUR,
         age: HOUR,
@@ -128,17 +128,17 @@ async fn rows_leave_by_the_time_that_readers_see() {
     };
     let (mut removed, mut more) = (0, true);
     while more {
-        let trimmed = lodging.trim(&romeo, retention, 3).await.unwrap();
+        let trimmed = fixture.trim(&romeo, retention, 3).await.unwrap();
         (removed, more) = (removed + trimmed.removed, trimmed.more);
     }
     let stay = |after: u64| {
         let stay = all.iter().filter(move |row| row.received >= START + after);
         stay.map(|row| row.id).collect::<Vec<_>>()
     };
-    let left = page(&lodging, Filter::default(), End::Oldest, 100)
+    let left = page(&fixture, Filter::default(), End::Oldest, 100)
         .await
         .rows;
     let left: Vec<_> = left.iter().map(|row| row.id).collect();
     assert_eq!((left, removed), (stay(HOUR), all.len() - stay(HOUR).len()));
-    assert_eq!(owed(&*lodging.store, &romeo).await, stay(HOUR / 2).len());
+    assert_eq!(owed(&*fixture.store, &romeo).await, stay(HOUR / 2).len());
 }

@@ -1,15 +1,15 @@
-//! However large rows are, no more of them is read than is needed.
+//! Tests that queries read no more large rows from Redis than they need.
 
 use rookery_storage::message_log::{
     Filter, LogReads as _, MessageLog, PAGE_BYTES, PageQuery, PageResult, Retention, Trimmed,
 };
 
 use crate::messages::{START, account, append, message};
-use crate::servers::Lodging;
+use crate::servers::RedisFixture;
 
-/// How many bytes the server has sent.
-fn sent(lodging: &Lodging) -> usize {
-    let redis::Value::BulkString(info) = lodging.servers[0].ask("INFO stats") else {
+/// Total bytes that Redis has sent.
+fn sent(fixture: &RedisFixture) -> usize {
+    let redis::Value::BulkString(info) = fixture.servers[0].ask("INFO stats") else {
         panic!()
     };
     let info = String::from_utf8(info).unwrap();
@@ -19,18 +19,18 @@ fn sent(lodging: &Lodging) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_rows_are_read_for_one_page_and_not_to_count_or_to_keep_them() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let large = PAGE_BYTES / 8;
     for nth in 0..40 {
         let mut message = message(&romeo, nth);
         message.payload = vec![b'x'; large].into();
-        append(&*lodging.store, message).await.unwrap();
+        append(&*fixture.store, message).await.unwrap();
     }
     let little = large;
-    let mut before = sent(&lodging);
+    let mut before = sent(&fixture);
     let mut grew = |most: usize| {
-        let now = sent(&lodging);
+        let now = sent(&fixture);
         let grown = now - std::mem::replace(&mut before, now);
         assert!(grown < most, "{grown}");
     };
@@ -44,21 +44,21 @@ async fn large_rows_are_read_for_one_page_and_not_to_count_or_to_keep_them() {
             limit: 250,
             ..PageQuery::default()
         };
-        let PageResult::Page(page) = lodging.page(&romeo, query).await.unwrap() else {
+        let PageResult::Page(page) = fixture.page(&romeo, query).await.unwrap() else {
             panic!()
         };
         assert_eq!((page.rows.len(), page.complete), (8, false));
         grew(PAGE_BYTES + little);
     }
-    assert_eq!(lodging.read_owed(&romeo, None, 250).await.unwrap().len(), 8);
+    assert_eq!(fixture.read_owed(&romeo, None, 250).await.unwrap().len(), 8);
     grew(PAGE_BYTES + little);
     let some = Filter {
         start: Some(START + 1),
         ..Filter::default()
     };
-    assert_eq!(lodging.count(&romeo, some, 250).await, Ok(39));
+    assert_eq!(fixture.count(&romeo, some, 250).await, Ok(39));
     grew(little);
-    let trimmed = lodging.trim(&romeo, Retention::forever(START), 250).await;
+    let trimmed = fixture.trim(&romeo, Retention::forever(START), 250).await;
     assert_eq!(trimmed, Ok(Trimmed::default()));
     grew(little);
 }

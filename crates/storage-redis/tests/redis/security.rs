@@ -1,4 +1,4 @@
-//! TLS, users and passwords.
+//! Tests of TLS, ACL users and passwords.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -14,10 +14,10 @@ use tempfile::TempDir;
 use tokio::runtime::Handle;
 
 use crate::messages::{account, append, message, owed};
-use crate::servers::{Lodging, Server, free_port};
+use crate::servers::{RedisFixture, RedisProcess, free_port};
 
-/// Everything that a user of the store needs, and nothing else.
-const RIGHTS: &str = "ACL SETUSER rookery on >swordfish ~rookery:* resetchannels -@all +@read +@write +@scripting \
+/// The minimal ACL for the store's user.
+const MINIMAL_ACL: &str = "ACL SETUSER rookery on >swordfish ~rookery:* resetchannels -@all +@read +@write +@scripting \
                       +@connection +@transaction -@dangerous +info +wait +select +asking";
 
 fn config(url: String, directory: &TempDir, password: &str) -> Config {
@@ -32,73 +32,73 @@ fn config(url: String, directory: &TempDir, password: &str) -> Config {
     }
 }
 
-fn allow(server: &Server, rights: &str) {
+fn allow(server: &RedisProcess, rights: &str) {
     server.ask(&rights.split_whitespace().collect::<Vec<_>>().join(" "));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_with_few_rights_is_enough() {
-    // In Redis 6.2 these are among the commands for keys.
-    let former = RIGHTS.replace("+@connection", "+@connection -wait -select -asking");
-    for rights in [RIGHTS, &former] {
-        let (server, directory) = (Server::start(&[]), tempfile::tempdir().unwrap());
+    // In Redis 6.2 these commands belong to the keyspace category.
+    let former = MINIMAL_ACL.replace("+@connection", "+@connection -wait -select -asking");
+    for rights in [MINIMAL_ACL, &former] {
+        let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
         allow(&server, rights);
         let config = Config {
             database: 1,
             ..config(server.url(), &directory, "swordfish")
         };
-        let lodging = Lodging::open(&config, vec![server]).await;
-        assert_eq!(lodging.health(), Ok(()));
+        let fixture = RedisFixture::open(&config, vec![server]).await;
+        assert_eq!(fixture.health(), Ok(()));
         let romeo = account("romeo@montague.example");
-        append(&*lodging.store, message(&romeo, 1)).await.unwrap();
-        assert_eq!(owed(&*lodging.store, &romeo).await, 1);
+        append(&*fixture.store, message(&romeo, 1)).await.unwrap();
+        assert_eq!(owed(&*fixture.store, &romeo).await, 1);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_password_is_told_of() {
-    let (server, directory) = (Server::start(&[]), tempfile::tempdir().unwrap());
-    allow(&server, RIGHTS);
-    let lodging = Lodging::open(&config(server.url(), &directory, "herring"), vec![server]).await;
-    let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("user, password_file and tls"), "{said}");
-    assert!(!said.contains("herring"), "{said}");
+    let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
+    allow(&server, MINIMAL_ACL);
+    let fixture = RedisFixture::open(&config(server.url(), &directory, "herring"), vec![server]).await;
+    let error_text = fixture.health().unwrap_err().to_string();
+    assert!(error_text.contains("user, password_file and tls"), "{error_text}");
+    assert!(!error_text.contains("herring"), "{error_text}");
 }
 
-/// Whatever a server says of it, the password is not told.
+/// Errors never contain the password, even if the server echoes it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_password_that_a_server_repeats_is_not_told() {
-    let parrot = TcpListener::bind("127.0.0.1:0").unwrap();
-    let port = parrot.local_addr().unwrap().port();
+    let echo_server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = echo_server.local_addr().unwrap().port();
     std::thread::spawn(move || {
-        for stream in parrot.incoming().map_while(Result::ok) {
-            let (mut said, mut stream) = ([0; 4096], stream);
-            let length = stream.read(&mut said).unwrap_or_default();
-            let said = String::from_utf8_lossy(&said[..length]).replace("\r\n", " ");
-            // The client may have gone.
-            drop(write!(stream, "-ERR what is {said}?\r\n"));
+        for stream in echo_server.incoming().map_while(Result::ok) {
+            let (mut request, mut stream) = ([0; 4096], stream);
+            let length = stream.read(&mut request).unwrap_or_default();
+            let request = String::from_utf8_lossy(&request[..length]).replace("\r\n", " ");
+            // The client may have disconnected.
+            drop(write!(stream, "-ERR what is {request}?\r\n"));
         }
     });
-    // It repeats the arguments of commands that it does not know.
-    let server = Server::start(&["--rename-command", "AUTH", ""]);
+    // Redis echoes the arguments of unknown commands.
+    let server = RedisProcess::start(&["--rename-command", "AUTH", ""]);
     for url in [server.url(), format!("redis://127.0.0.1:{port}")] {
         let directory = tempfile::tempdir().unwrap();
         let config = config(url, &directory, "swordfish");
-        let lodging = Lodging::open(&config, Vec::new()).await;
+        let fixture = RedisFixture::open(&config, Vec::new()).await;
         let romeo = account("romeo@montague.example");
-        let refused = append(&*lodging.store, message(&romeo, 1)).await;
-        for said in [lodging.health().unwrap_err(), refused.unwrap_err()] {
-            let said = said.to_string();
-            assert!(said.contains("ERR"), "{said}");
-            assert!(!said.contains("swordfish"), "{said}");
+        let refused = append(&*fixture.store, message(&romeo, 1)).await;
+        for error_text in [fixture.health().unwrap_err(), refused.unwrap_err()] {
+            let error_text = error_text.to_string();
+            assert!(error_text.contains("ERR"), "{error_text}");
+            assert!(!error_text.contains("swordfish"), "{error_text}");
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_is_refused_for_want_of_room_is_tried_again() {
-    let (server, directory) = (Server::start(&[]), tempfile::tempdir().unwrap());
-    allow(&server, RIGHTS);
+    let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
+    allow(&server, MINIMAL_ACL);
     let client = redis::Client::open(server.url()).unwrap();
     let mut operator = client.get_connection().unwrap();
     let mut ask = |words: &str| -> Value {
@@ -107,12 +107,12 @@ async fn a_connection_that_is_refused_for_want_of_room_is_tried_again() {
         command.arg(words.collect::<Vec<_>>());
         command.query(&mut operator).unwrap()
     };
-    let lodging = Lodging::open(&config(server.url(), &directory, "swordfish"), vec![server]).await;
+    let fixture = RedisFixture::open(&config(server.url(), &directory, "swordfish"), vec![server]).await;
     let romeo = account("romeo@montague.example");
-    append(&*lodging.store, message(&romeo, 1)).await.unwrap();
+    append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     ask("CONFIG SET maxclients 1");
     ask("CLIENT KILL TYPE normal SKIPME yes");
-    let (store, to) = (Arc::clone(&lodging.store), romeo.clone());
+    let (store, to) = (Arc::clone(&fixture.store), romeo.clone());
     let working = Handle::current().spawn(async move {
         let appended = append(&*store, message(&to, 2)).await;
         (appended, owed(&*store, &to).await)
@@ -126,10 +126,10 @@ async fn a_connection_that_is_refused_for_want_of_room_is_tried_again() {
     assert_eq!(owed, 2);
 }
 
-/// An authority, and what it has certified for this machine.
+/// Creates a certificate authority and a certificate for `localhost`.
 fn certificates(directory: &TempDir) -> Tls {
     let mut authority = CertificateParams::new(Vec::new()).unwrap();
-    // Not the name of what it certifies, which would seem to certify itself.
+    // Use a name other than the leaf's, or the leaf would look self-signed.
     authority
         .distinguished_name
         .push(DnType::CommonName, "authority");
@@ -153,11 +153,11 @@ fn certificates(directory: &TempDir) -> Tls {
     }
 }
 
-/// A server that speaks TLS only, with these certificates.
-fn server(tls: &Tls) -> (Server, String) {
+/// A TLS-only server with these certificates.
+fn server(tls: &Tls) -> (RedisProcess, String) {
     let file = |path: &Option<std::path::PathBuf>| path.as_ref().unwrap().display().to_string();
     let port = free_port();
-    let server = Server::start(&[
+    let server = RedisProcess::start(&[
         "--port",
         "0",
         "--tls-port",
@@ -183,11 +183,11 @@ async fn servers_are_reached_by_tls_and_shown_a_certificate() {
         tls,
         ..Config::default()
     };
-    let lodging = Lodging::open(&config, vec![server]).await;
-    assert_eq!(lodging.health(), Ok(()));
+    let fixture = RedisFixture::open(&config, vec![server]).await;
+    assert_eq!(fixture.health(), Ok(()));
     let romeo = account("romeo@montague.example");
-    append(&*lodging.store, message(&romeo, 1)).await.unwrap();
-    assert_eq!(owed(&*lodging.store, &romeo).await, 1);
+    append(&*fixture.store, message(&romeo, 1)).await.unwrap();
+    assert_eq!(owed(&*fixture.store, &romeo).await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -201,9 +201,9 @@ async fn a_certificate_of_another_authority_is_refused() {
         tls: certificates(&other),
         ..Config::default()
     };
-    let lodging = Lodging::open(&config, vec![server]).await;
-    let said = lodging.health().unwrap_err().to_string();
-    assert!(said.contains("certificate"), "{said}");
+    let fixture = RedisFixture::open(&config, vec![server]).await;
+    let error_text = fixture.health().unwrap_err().to_string();
+    assert!(error_text.contains("certificate"), "{error_text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -242,10 +242,10 @@ async fn a_file_that_cannot_be_used_is_named_and_nothing_of_it_is_told() {
             ..Config::default()
         };
         let opened = RedisStore::open(&config, Handle::current(), &Registry::new()).await;
-        let said = opened.unwrap_err().to_string();
-        let (named, what) = said.split_once(" must have ").unwrap();
-        assert!(named.starts_with(&format!("store.redis.{key}: ")), "{said}");
-        assert!(named.ends_with("broken.pem"), "{said}");
-        assert!(what.contains("in PEM"), "{said}");
+        let error_text = opened.unwrap_err().to_string();
+        let (named, what) = error_text.split_once(" must have ").unwrap();
+        assert!(named.starts_with(&format!("store.redis.{key}: ")), "{error_text}");
+        assert!(named.ends_with("broken.pem"), "{error_text}");
+        assert!(what.contains("in PEM"), "{error_text}");
     }
 }

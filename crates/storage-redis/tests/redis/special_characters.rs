@@ -1,4 +1,4 @@
-//! Values that mean something to Redis, to its scripts, or to hash tags, are only values here.
+//! Tests that characters with a special meaning in Redis, Lua or hash tags are stored literally.
 
 use rookery_stanza::Jid;
 use rookery_storage::message_log::{
@@ -9,7 +9,7 @@ use rookery_storage::{
 };
 
 use crate::messages::{account, append, credentials, message};
-use crate::servers::Lodging;
+use crate::servers::RedisFixture;
 
 const ACCOUNTS: [&str; 8] = [
     "}@a.example",
@@ -24,18 +24,18 @@ const ACCOUNTS: [&str; 8] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn accounts_with_odd_names_are_apart_and_have_everything() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let accounts: Vec<_> = ACCOUNTS.iter().map(|text| account(text)).collect();
     let new = accounts
         .iter()
         .map(|account| (account.clone(), credentials()))
         .collect();
-    lodging.create_accounts(new).await.unwrap();
+    fixture.create_accounts(new).await.unwrap();
     for (nth, one) in (0..).zip(&accounts) {
-        append(&*lodging.store, message(one, nth)).await.unwrap();
+        append(&*fixture.store, message(one, nth)).await.unwrap();
     }
     for (nth, one) in (0..).zip(&accounts) {
-        let rows = lodging.read_owed(one, None, 10).await.unwrap();
+        let rows = fixture.read_owed(one, None, 10).await.unwrap();
         assert_eq!(rows.len(), 1, "{one}");
         assert_eq!(rows[0].payload, message(one, nth).payload);
     }
@@ -45,8 +45,8 @@ async fn accounts_with_odd_names_are_apart_and_have_everything() {
         .collect();
     expected.sort();
     for list in [
-        lodging.list_accounts("a.example", None, 100).await.unwrap(),
-        lodging.logs("a.example", None, 100).await.unwrap(),
+        fixture.list_accounts("a.example", None, 100).await.unwrap(),
+        fixture.logs("a.example", None, 100).await.unwrap(),
     ] {
         let listed: Vec<_> = list
             .iter()
@@ -55,14 +55,14 @@ async fn accounts_with_odd_names_are_apart_and_have_everything() {
         assert_eq!(listed, expected);
     }
     for (before, after) in expected.iter().zip(&expected[1..]) {
-        let next = lodging.logs("a.example", Some(before), 1).await.unwrap();
+        let next = fixture.logs("a.example", Some(before), 1).await.unwrap();
         assert_eq!(next[0].local(), Some(after.as_str()));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_byte_of_a_row_survives() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let long = vec![0xff; 70_000];
     let payloads = [
@@ -77,7 +77,7 @@ async fn every_byte_of_a_row_survives() {
         message.payload = payload.to_vec().into();
         message.with = Jid::parse("juliet@capulet.example/}{ \u{1F409} *").unwrap();
         message.purpose = Purpose::Both(vec!["}{ \u{1F409}".to_owned(), String::new()]);
-        append(&*lodging.store, message.clone()).await.unwrap();
+        append(&*fixture.store, message.clone()).await.unwrap();
         let with = Some(message.with.clone());
         let query = PageQuery {
             filter: Filter {
@@ -87,7 +87,7 @@ async fn every_byte_of_a_row_survives() {
             limit: 100,
             ..PageQuery::default()
         };
-        let PageResult::Page(page) = lodging.page(&romeo, query).await.unwrap() else {
+        let PageResult::Page(page) = fixture.page(&romeo, query).await.unwrap() else {
             panic!()
         };
         let row = page.rows.last().unwrap();
@@ -100,9 +100,9 @@ async fn every_byte_of_a_row_survives() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn names_and_terms_of_records_may_be_anything() {
-    let lodging = Lodging::alone().await;
+    let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
-    lodging
+    fixture
         .create_accounts(vec![(romeo.clone(), credentials())])
         .await
         .unwrap();
@@ -123,7 +123,7 @@ async fn names_and_terms_of_records_may_be_anything() {
             limit: u64::MAX,
         };
         assert_eq!(
-            lodging.update_data(update, Fence::NONE).await,
+            fixture.update_data(update, Fence::NONE).await,
             Ok(DataWritten::Done)
         );
         let datum = Datum {
@@ -132,14 +132,14 @@ async fn names_and_terms_of_records_may_be_anything() {
             value: name.as_bytes().to_vec(),
         };
         assert_eq!(
-            lodging.read_data(&romeo, "note", Some(name)).await,
+            fixture.read_data(&romeo, "note", Some(name)).await,
             Ok(vec![datum.clone()])
         );
         let terms = vec![Term {
             field: "first",
             text: text.replace('\0', ""),
         }];
-        let found = lodging
+        let found = fixture
             .find_data("montague.example", "note", terms, 10)
             .await
             .unwrap();
@@ -148,8 +148,8 @@ async fn names_and_terms_of_records_may_be_anything() {
             "{name:?}: {found:?}"
         );
     }
-    assert!(lodging.delete_account(&romeo).await.unwrap());
-    let found = lodging
+    assert!(fixture.delete_account(&romeo).await.unwrap());
+    let found = fixture
         .find_data("montague.example", "note", Vec::new(), 10)
         .await
         .unwrap();

@@ -1,0 +1,77 @@
+//! Tests with servers that lack commands or persistence, as managed Redis services do.
+
+use redis::Value;
+use rookery_storage::message_log::MessageLog;
+use rookery_storage_redis::{Config, Durability};
+
+use crate::messages::{account, append, message, owed};
+use crate::servers::{RedisFixture, RedisProcess};
+
+async fn open(server: RedisProcess, durability: Durability) -> RedisFixture {
+    let config = Config {
+        urls: vec![server.url()],
+        durability,
+        patience_ms: std::num::NonZeroU32::new(1000).unwrap(),
+        wait_ms: std::num::NonZeroU32::new(200).unwrap(),
+        ..Config::default()
+    };
+    RedisFixture::open(&config, vec![server]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_without_role_and_wait_keeps_what_it_may_lose_and_nothing_else() {
+    let arguments = [
+        "--rename-command",
+        "ROLE",
+        "",
+        "--rename-command",
+        "WAIT",
+        "",
+    ];
+    let fixture = open(RedisProcess::start(&arguments), Durability::Reply).await;
+    assert_eq!(fixture.health(), Ok(()));
+    let romeo = account("romeo@montague.example");
+    append(&*fixture.store, message(&romeo, 1)).await.unwrap();
+    assert_eq!(owed(&*fixture.store, &romeo).await, 1);
+
+    let server = RedisProcess::durable(&arguments);
+    let replica = RedisProcess::replica_of(&server).await;
+    let fixture = open(server, Durability::Wait).await;
+    let error_text = fixture.health().unwrap_err().to_string();
+    assert!(error_text.contains("Redis refuses WAIT"), "{error_text}");
+    assert!(
+        error_text.contains("choose another store.redis.durability"),
+        "{error_text}"
+    );
+    append(&*fixture.store, message(&romeo, 1))
+        .await
+        .unwrap_err();
+    drop(replica);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_an_append_only_file_replicas_confirm_where_that_is_said_to_be_enough() {
+    let server = RedisProcess::start(&[]);
+    let mut replica = RedisProcess::replica_of(&server).await;
+    let url = server.url();
+    let fixture = open(server, Durability::WaitMemory).await;
+    assert_eq!(fixture.health(), Ok(()));
+    let romeo = account("romeo@montague.example");
+    append(&*fixture.store, message(&romeo, 1)).await.unwrap();
+    assert_eq!(
+        replica.ask("XLEN rookery:{romeo@montague.example}:rows"),
+        Value::Int(1)
+    );
+    let config = Config {
+        urls: vec![url],
+        ..Config::default()
+    };
+    let strict = RedisFixture::open(&config, Vec::new()).await;
+    let error_text = strict.health().unwrap_err().to_string();
+    assert!(error_text.contains("\"waitmemory\""), "{error_text}");
+    replica.kill();
+    let refused = append(&*fixture.store, message(&romeo, 2)).await;
+    let refused = refused.unwrap_err().to_string();
+    assert!(refused.contains("0 of 1 replicas"), "{refused}");
+    assert_eq!(fixture.tail(&romeo).await.unwrap().owed, 2, "the row is written");
+}
