@@ -1,4 +1,4 @@
-//! Backups of a store in memory: what comes back, and what is noticed.
+//! Tests of backup, restore and damage detection with an in-memory store.
 
 use proptest::prelude::*;
 use rookery_stanza::{BareJid, Jid, RowId};
@@ -13,16 +13,16 @@ use rookery_storage::{
 use crate::{Backup, BackupError, Heading, RestoreScope, RestoreSummary, Source, Summary, Target};
 use crate::{create, restore};
 
-/// Messages that each account has.
+/// Number of messages per account.
 const MESSAGES: u64 = 25;
 
 #[derive(Debug, Default)]
-pub(crate) struct Server {
+pub(crate) struct MemoryBackend {
     pub(crate) store: MemoryStore,
     log: MemoryLog,
 }
 
-impl Server {
+impl MemoryBackend {
     pub(crate) fn source(&self) -> Source<'_> {
         Source {
             accounts: &self.store,
@@ -70,7 +70,7 @@ impl Server {
         self.log.append_drafts(vec![message]).await.unwrap();
     }
 
-    /// Everything that it has of an account.
+    /// All stored data of an account.
     async fn all(&self, name: &str) -> impl PartialEq + std::fmt::Debug + use<> {
         let (mut parts, mut after) = (Vec::new(), None);
         loop {
@@ -92,8 +92,8 @@ pub(crate) fn jid(text: &str) -> BareJid {
 const NAMES: [&str; 3] = ["juliet@a.example", "romeo@a.example", "nurse@b.example"];
 
 /// A server with three accounts.
-async fn server() -> Server {
-    let server = Server::default();
+async fn server() -> MemoryBackend {
+    let server = MemoryBackend::default();
     for (mark, name) in (1..).zip(NAMES) {
         server.add(name, mark).await;
         for count in 0..MESSAGES {
@@ -143,7 +143,7 @@ async fn what_was_written_is_put_back() {
 
     let backup = Backup::open(&*bytes).unwrap();
     assert_eq!(backup.heading().secret, [1; 32]);
-    let other = Server::default();
+    let other = MemoryBackend::default();
     let put = restore(backup, other.target(), &RestoreScope::All, |_| ()).await;
     let expected = RestoreSummary {
         accounts: 3,
@@ -158,10 +158,10 @@ async fn what_was_written_is_put_back() {
 
 #[tokio::test]
 async fn one_account_or_host_is_put_back_beside_others_that_stay() {
-    let (server, other) = (server().await, Server::default());
+    let (server, other) = (server().await, MemoryBackend::default());
     let (bytes, _) = written(server.source()).await.unwrap();
     other.add(NAMES[0], 9).await;
-    // What an account of this name has left.
+    // A leftover message of an earlier account with this name.
     other.message(NAMES[1], 900, Purpose::Archive).await;
     let before = other.all(NAMES[0]).await;
     for (only, accounts, existing) in [
@@ -180,24 +180,24 @@ async fn one_account_or_host_is_put_back_beside_others_that_stay() {
     assert_eq!(other.all(NAMES[2]).await, server.all(NAMES[2]).await);
 }
 
-/// Logs of a server on which something happens while they are read.
-struct Busy<'a> {
-    server: &'a Server,
-    happening: Happening,
+/// A log exporter that injects an event while Romeo's log is exported.
+struct DisturbedExport<'a> {
+    server: &'a MemoryBackend,
+    event: ExportEvent,
 }
 
 #[derive(Clone, Copy, PartialEq)]
-enum Happening {
-    /// One message after the other comes for Romeo.
+enum ExportEvent {
+    /// Romeo keeps receiving messages.
     Messages,
-    /// Romeo's account is removed, and somebody else gets one by his name.
-    AnotherRomeo,
+    /// Romeo's account is deleted, and another user registers the same name.
+    AccountRecreated,
     /// One message cannot be read.
     Damage,
 }
 
 #[async_trait::async_trait]
-impl ExportLogs for Busy<'_> {
+impl ExportLogs for DisturbedExport<'_> {
     async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
         self.server.log.log_end(account).await
     }
@@ -207,21 +207,21 @@ impl ExportLogs for Busy<'_> {
         account: &BareJid,
         after: Option<RowId>,
     ) -> Result<LogPart, StoreError> {
-        let Server { store, log } = self.server;
+        let MemoryBackend { store, log } = self.server;
         let romeo = jid(NAMES[1]);
         let mut part = log.log_part(account, after).await?;
         if *account != romeo {
             return Ok(part);
         }
-        match self.happening {
-            Happening::Messages => {
+        match self.event {
+            ExportEvent::Messages => {
                 let count = after.map_or(0, |after| after.time() - 1_700_000_000_000);
                 for more in 1000..1020 {
                     let purpose = Purpose::Archive;
                     self.server.message(NAMES[1], count + more, purpose).await;
                 }
             }
-            Happening::AnotherRomeo => {
+            ExportEvent::AccountRecreated => {
                 let is_first = store.credentials(&romeo).await?.unwrap().salt()[0] == 2;
                 if after.is_some() && is_first {
                     store.delete_account(&romeo).await?;
@@ -230,20 +230,20 @@ impl ExportLogs for Busy<'_> {
                     self.server.message(NAMES[1], 5000, Purpose::Archive).await;
                 }
             }
-            Happening::Damage if after.is_none() => {
+            ExportEvent::Damage if after.is_none() => {
                 part.damaged.push(part.rows.remove(4).row.id);
             }
-            Happening::Damage => {}
+            ExportEvent::Damage => {}
         }
         Ok(part)
     }
 }
 
-async fn read_while(happening: Happening) -> (Server, Summary, Server) {
+async fn read_while(event: ExportEvent) -> (MemoryBackend, Summary, MemoryBackend) {
     let server = server().await;
-    let busy = Busy {
+    let busy = DisturbedExport {
         server: &server,
-        happening,
+        event,
     };
     let source = Source {
         accounts: &server.store,
@@ -252,7 +252,7 @@ async fn read_while(happening: Happening) -> (Server, Summary, Server) {
     };
     let (bytes, summary) = written(source).await.unwrap();
     assert_eq!(verified(&bytes).unwrap(), summary);
-    let (other, backup) = (Server::default(), Backup::open(&*bytes).unwrap());
+    let (other, backup) = (MemoryBackend::default(), Backup::open(&*bytes).unwrap());
     let put = restore(backup, other.target(), &RestoreScope::All, |_| ()).await;
     assert_eq!(put.unwrap().accounts, 3);
     (server, summary, other)
@@ -260,20 +260,20 @@ async fn read_while(happening: Happening) -> (Server, Summary, Server) {
 
 #[tokio::test]
 async fn an_account_that_gets_one_message_after_the_other_has_an_end() {
-    let (_, summary, _) = read_while(Happening::Messages).await;
+    let (_, summary, _) = read_while(ExportEvent::Messages).await;
     assert_eq!(summary.total().messages, 3 * MESSAGES);
 }
 
 #[tokio::test]
 async fn nobody_gets_the_messages_of_an_account_that_had_his_name() {
-    let (server, summary, other) = read_while(Happening::AnotherRomeo).await;
+    let (server, summary, other) = read_while(ExportEvent::AccountRecreated).await;
     assert_eq!(summary.total().messages, 2 * MESSAGES + 1);
     assert_eq!(other.all(NAMES[1]).await, server.all(NAMES[1]).await);
 }
 
 #[tokio::test]
 async fn a_message_that_cannot_be_read_is_missing_by_count() {
-    let (_, summary, _) = read_while(Happening::Damage).await;
+    let (_, summary, _) = read_while(ExportEvent::Damage).await;
     assert_eq!(summary.missing, 1);
     assert_eq!(summary.total().messages, 3 * MESSAGES - 1);
 }
@@ -281,7 +281,7 @@ async fn a_message_that_cannot_be_read_is_missing_by_count() {
 #[tokio::test]
 async fn a_store_that_fails_ends_the_backup() {
     let server = server().await;
-    let failure = StoreError::Unavailable("the test says so".to_owned());
+    let failure = StoreError::Unavailable("injected failure".to_owned());
     server.log.fail(Some(failure.clone()));
     let failed = written(server.source()).await.unwrap_err();
     assert!(matches!(failed, BackupError::Store(error) if error == failure));
@@ -315,7 +315,7 @@ async fn a_backup_that_ends_too_early_or_too_late_is_damaged() {
     assert!(verified(&[&bytes[..], &bytes[17..]].concat()).is_err());
 }
 
-/// What the first version wrote: never change it.
+/// The file `tests/1.backup` was written by the first version. Never change it.
 #[test]
 fn a_backup_of_the_first_version_is_read() {
     let summary = verified(include_bytes!("tests/1.backup")).unwrap();

@@ -1,4 +1,4 @@
-//! Backups with uploaded files.
+//! Tests of backups that include uploaded files.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use rookery_storage::backup::{CopyFiles, FileCopy};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::{AccountStore, StoreError};
 
-use crate::tests::{Server, jid, verified, written};
+use crate::tests::{MemoryBackend, jid, verified, written};
 use crate::{Backup, BackupError, RestoreScope, RestoreSummary, Source, Target, restore};
 
 const ROMEO: &str = "romeo@a.example";
@@ -101,14 +101,14 @@ impl Uploads<'_> {
     }
 }
 
-async fn server() -> Server {
-    let server = Server::default();
+async fn server() -> MemoryBackend {
+    let server = MemoryBackend::default();
     server.add(ROMEO, 1).await;
     server.add(JULIET, 2).await;
     server
 }
 
-async fn back_up(server: &Server, uploads: &Uploads<'_>) -> Result<Vec<u8>, BackupError> {
+async fn back_up(server: &MemoryBackend, uploads: &Uploads<'_>) -> Result<Vec<u8>, BackupError> {
     let source = Source {
         files: Some(uploads),
         ..server.source()
@@ -121,7 +121,7 @@ async fn restored(
     files: Option<&dyn CopyFiles>,
     only: &RestoreScope,
 ) -> RestoreSummary {
-    let server = Server::default();
+    let server = MemoryBackend::default();
     let target = Target {
         files,
         ..server.target()
