@@ -154,7 +154,7 @@ mod tests {
         }
 
         async fn lead(&self, node: u64) -> Result<(), String> {
-            assert_eq!(node, 3, "it has most of the log");
+            assert_eq!(node, 3, "node 3 has applied the most entries");
             self.0.fetch_sub(1, Ordering::Relaxed);
             Err("node 3 was not elected in time".to_owned())
         }

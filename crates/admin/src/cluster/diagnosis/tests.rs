@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Nodes 1, 2, ... that vote and serve; those that are named do not answer.
+/// A cluster of serving voters 1, 2, ..., except that the nodes in `silent` do not answer.
 fn cluster(nodes: u64, silent: &[u64]) -> Cluster {
     let node = |id| Node {
         id,
@@ -165,7 +165,7 @@ fn of_two_nodes_the_one_that_votes_may_go_too() {
     let allowed = cluster.may_remove(1).unwrap();
     assert!(allowed.contains("voters left: 1"), "{allowed}");
     cluster.nodes[1].applied = None;
-    assert!(cluster.may_remove(1).is_err(), "nobody else is there");
+    assert!(cluster.may_remove(1).is_err(), "no other node answers");
 }
 
 #[test]
