@@ -150,7 +150,7 @@ fn is_address(text: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn said(change: impl FnOnce(&mut Config)) -> String {
+    fn error_for(change: impl FnOnce(&mut Config)) -> String {
         let mut config = Config::default();
         change(&mut config);
         let checked = config.validate();
@@ -159,25 +159,25 @@ mod tests {
 
     #[test]
     fn values_that_are_not_allowed_are_named() {
-        assert_eq!(said(|_| {}), "");
-        let words = said(|config| config.peers = vec!["node-1".to_owned()]);
+        assert_eq!(error_for(|_| {}), "");
+        let message = error_for(|config| config.peers = vec!["node-1".to_owned()]);
         assert!(
-            words.starts_with("peers \"node-1\" is not a valid address"),
-            "{words}"
+            message.starts_with("peers \"node-1\" is not a valid address"),
+            "{message}"
         );
-        let words = said(|config| config.peers = vec!["[::1]:7".to_owned()]);
-        assert!(words.starts_with("listen is missing"), "{words}");
-        let words = said(|config| config.listen = "0.0.0.0:7280".parse().ok());
-        assert!(words.starts_with("advertise is missing"), "{words}");
+        let message = error_for(|config| config.peers = vec!["[::1]:7".to_owned()]);
+        assert!(message.starts_with("listen is missing"), "{message}");
+        let message = error_for(|config| config.listen = "0.0.0.0:7280".parse().ok());
+        assert!(message.starts_with("advertise is missing"), "{message}");
         let reachable = |config: &mut Config| config.listen = "192.0.2.1:7280".parse().ok();
-        let words = said(reachable);
-        assert!(words.starts_with("tls.certificate is missing"), "{words}");
-        let words = said(|config| {
+        let message = error_for(reachable);
+        assert!(message.starts_with("tls.certificate is missing"), "{message}");
+        let message = error_for(|config| {
             reachable(config);
             config.plaintext = true;
         });
-        assert_eq!(words, "");
-        let words = said(|config| config.max_voters = NonZeroUsize::MIN.saturating_add(3));
-        assert!(words.starts_with("max_voters must be odd"), "{words}");
+        assert_eq!(message, "");
+        let message = error_for(|config| config.max_voters = NonZeroUsize::MIN.saturating_add(3));
+        assert!(message.starts_with("max_voters must be odd"), "{message}");
     }
 }

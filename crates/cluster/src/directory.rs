@@ -339,12 +339,12 @@ mod tests {
         }
     }
 
-    /// The directory of a node that is at `localhost:2`, with an empty store.
+    /// The directory of a node at `localhost:2`, with an empty store.
     fn directory(names: &[String]) -> Directory {
         Directory::new(names, "localhost:2", Resolver::for_tests())
     }
 
-    fn heard(answers: Vec<StatusResponse>) -> PeerStatuses {
+    fn statuses(answers: Vec<StatusResponse>) -> PeerStatuses {
         PeerStatuses {
             answers,
             silent: Vec::new(),
@@ -353,20 +353,20 @@ mod tests {
 
     #[test]
     fn nobody_is_believed_about_who_leads_before_the_leader_itself() {
-        let heard = heard(vec![
+        let statuses = statuses(vec![
             status("verona", 5, 1),
             status("padua", 2, 2),
             status("verona", 9, 9),
         ]);
-        assert_eq!(heard.leader("verona"), Some((9, "node-9:1")));
-        assert!(heard.cluster().is_err());
+        assert_eq!(statuses.leader("verona"), Some((9, "node-9:1")));
+        assert!(statuses.cluster().is_err());
     }
 
     #[tokio::test]
     async fn nodes_that_have_not_noticed_that_their_cluster_is_over_do_not_count() {
         let store = MemoryStore::new();
         store.claim("cluster-over-padua", "over").await.unwrap();
-        let both = heard(vec![status("padua", 2, 2), status("verona", 1, 1)]);
+        let both = statuses(vec![status("padua", 2, 2), status("verona", 1, 1)]);
         assert!(both.cluster().is_err());
         let living = living(&store, both).await;
         assert_eq!(living.cluster().unwrap(), Some("verona"));
@@ -376,8 +376,8 @@ mod tests {
     #[test]
     fn announced_nodes_fill_in_for_the_peers_and_never_contradict_them() {
         let cluster = |configured: Vec<StatusResponse>| {
-            let mut all = heard(configured);
-            all.add_announced(heard(vec![status("verona", 2, 2)]));
+            let mut all = statuses(configured);
+            all.add_announced(statuses(vec![status("verona", 2, 2)]));
             (
                 all.cluster().unwrap().unwrap().to_owned(),
                 all.answers.len(),
@@ -401,8 +401,8 @@ mod tests {
             address: "node-2:7000".to_owned(),
             ..status("verona", 2, 2)
         };
-        let heard = heard(vec![status("verona", 1, 2), old]);
-        let refused = heard.cluster().unwrap_err().to_string();
+        let statuses = statuses(vec![status("verona", 1, 2), old]);
+        let refused = statuses.cluster().unwrap_err().to_string();
         let named = "the node at node-2:7000 speaks version 1 of the protocol between nodes";
         assert!(refused.contains(named), "{refused}");
     }
@@ -417,11 +417,11 @@ mod tests {
                 drop(listener.accept().await);
             }
         };
-        let heard = tokio::select! {
-            heard = directory.ask(0) => heard,
+        let statuses = tokio::select! {
+            statuses = directory.ask(0) => statuses,
             () = hanging_up => PeerStatuses::default(),
         };
-        let words = heard.silent();
+        let words = statuses.silent();
         assert!(words.contains("cluster.tls"), "{words}");
     }
 
@@ -431,9 +431,9 @@ mod tests {
             "localhost:1".to_owned(),
             "no-such-name.invalid:1".to_owned(),
         ];
-        let heard = directory(&names).ask(0).await;
-        assert!(matches!(heard.cluster(), Ok(None)));
-        let words = heard.silent();
+        let statuses = directory(&names).ask(0).await;
+        assert!(matches!(statuses.cluster(), Ok(None)));
+        let words = statuses.silent();
         assert!(words.contains("no-such-name.invalid:1: "), "{words}");
         assert!(words.contains("127.0.0.1:1: "), "{words}");
         assert!(!words.contains("cluster.tls"), "{words}");

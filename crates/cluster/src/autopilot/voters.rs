@@ -87,7 +87,7 @@ mod tests {
     use super::Availability::{Serving, Starting, Unavailable};
     use super::*;
 
-    /// Members 1, 2, ... in these conditions; member 1 leads.
+    /// Members 1, 2, ... with these availabilities. Member 1 is the leader.
     fn electorate(members: &[Availability]) -> Electorate {
         Electorate {
             members: (1..).zip(members.iter().copied()).collect(),

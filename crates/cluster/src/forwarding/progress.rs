@@ -63,22 +63,22 @@ mod tests {
         #[test]
         fn numbers_are_done_in_any_order(order in Just((1..40_u64).collect::<Vec<_>>()).prop_shuffle()) {
             let mut done = CompletedRanges::default();
-            let mut told = Vec::new();
+            let mut reported = Vec::new();
             for (at, number) in order.iter().enumerate() {
                 done.add(*number..number + 1);
                 let some = &order[..=at];
-                let is_told = |ranges: &[u64], number| {
+                let is_reported = |ranges: &[u64], number| {
                     ranges.chunks(2).any(|range| range[0] <= number && number <= range[1])
                 };
-                told.push(*number..number + 1);
-                let (all, joined) = (done.all(), joined(told.clone()));
+                reported.push(*number..number + 1);
+                let (all, joined) = (done.all(), joined(reported.clone()));
                 for number in 1..40 {
-                    prop_assert_eq!(is_told(&all, number), some.contains(&number));
-                    prop_assert_eq!(is_told(&joined, number), some.contains(&number));
+                    prop_assert_eq!(is_reported(&all, number), some.contains(&number));
+                    prop_assert_eq!(is_reported(&joined, number), some.contains(&number));
                 }
             }
             prop_assert_eq!(done.all(), [1, 39]);
-            prop_assert_eq!(joined(told), [1, 39]);
+            prop_assert_eq!(joined(reported), [1, 39]);
         }
     }
 }

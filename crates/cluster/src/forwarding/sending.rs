@@ -165,7 +165,7 @@ mod tests {
         assert_eq!(
             look(3, 11, 20),
             1,
-            "the eleventh came between the first two looks"
+            "message 11 arrived between the first two samples"
         );
         assert_eq!(look(9, 21, 20), 0, "all is settled");
     }

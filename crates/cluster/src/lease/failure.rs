@@ -168,12 +168,12 @@ fn partitioned_run(
 mod tests {
     use super::*;
 
-    /// The run to evict when node 1 leads and these runs do not reach each other.
-    fn odd(reports: &[(u32, &[u32])]) -> Option<u32> {
-        odd_while_joining(reports, &[])
+    /// The run to evict when run 1 leads. Each report pairs a run with the runs that it cannot reach.
+    fn evicted(reports: &[(u32, &[u32])]) -> Option<u32> {
+        evicted_while_joining(reports, &[])
     }
 
-    fn odd_while_joining(reports: &[(u32, &[u32])], joining: &[u32]) -> Option<u32> {
+    fn evicted_while_joining(reports: &[(u32, &[u32])], joining: &[u32]) -> Option<u32> {
         let runs = |runs: &[u32]| runs.iter().copied().map(RunId).collect();
         let reports = reports.iter().map(|(run, whom)| (RunId(*run), runs(whom)));
         partitioned_run(&reports.collect(), &runs(joining), RunId(1)).map(|run| run.0)
@@ -182,30 +182,30 @@ mod tests {
     #[test]
     fn a_joining_node_never_displaces_a_serving_one() {
         let reports: [(u32, &[u32]); 3] = [(1, &[]), (2, &[]), (3, &[2])];
-        assert_eq!(odd(&reports), Some(2));
-        assert_eq!(odd_while_joining(&reports, &[3]), Some(3));
+        assert_eq!(evicted(&reports), Some(2));
+        assert_eq!(evicted_while_joining(&reports, &[3]), Some(3));
     }
 
     #[test]
     fn of_two_that_do_not_reach_each_other_the_one_goes_that_fewer_reach() {
-        assert_eq!(odd(&[(1, &[]), (2, &[]), (3, &[])]), None);
-        assert_eq!(odd(&[(1, &[]), (2, &[3]), (3, &[2])]), Some(3), "the newer");
+        assert_eq!(evicted(&[(1, &[]), (2, &[]), (3, &[])]), None);
+        assert_eq!(evicted(&[(1, &[]), (2, &[3]), (3, &[2])]), Some(3), "the newer");
         assert_eq!(
-            odd(&[(1, &[]), (2, &[3, 4]), (3, &[2]), (4, &[2])]),
+            evicted(&[(1, &[]), (2, &[3, 4]), (3, &[2]), (4, &[2])]),
             Some(2)
         );
     }
 
     #[test]
     fn the_leader_stays_and_whoever_does_not_reach_it_goes() {
-        assert_eq!(odd(&[(1, &[3]), (2, &[])]), Some(3));
-        assert_eq!(odd(&[(1, &[]), (2, &[1])]), Some(2));
+        assert_eq!(evicted(&[(1, &[3]), (2, &[])]), Some(3));
+        assert_eq!(evicted(&[(1, &[]), (2, &[1])]), Some(2));
     }
 
     #[test]
     fn who_is_silent_for_all_is_no_matter_of_opinion() {
-        assert_eq!(odd(&[(1, &[]), (2, &[3])]), None);
-        assert_eq!(odd(&[(1, &[3]), (2, &[3])]), None);
-        assert_eq!(odd(&[(1, &[3])]), None);
+        assert_eq!(evicted(&[(1, &[]), (2, &[3])]), None);
+        assert_eq!(evicted(&[(1, &[3]), (2, &[3])]), None);
+        assert_eq!(evicted(&[(1, &[3])]), None);
     }
 }

@@ -251,7 +251,7 @@ mod tests {
         assert_eq!(
             since(&[(1, 50), (9, 50)]),
             None,
-            "who does not vote does not count"
+            "non-voters do not count"
         );
         assert_eq!(since(&[(1, 50), (3, 10)]), Some(10));
     }

@@ -153,7 +153,7 @@ mod tests {
         Duration::from_secs(1000 + seconds)
     }
 
-    /// A voter that has heard the run last at 10, and asks itself each second.
+    /// A voter that last renewed the lease of `RUN` at second 10, and renews its own lease every second.
     fn witness(until: u64) -> Witness {
         let mut witness = Witness::new(at(0));
         for second in 1..=until {
@@ -176,7 +176,7 @@ mod tests {
     fn a_run_that_has_just_begun_has_time_to_ask() {
         let new = RunId(8);
         let mut witness = witness(100);
-        assert!(!witness.is_suspect(new, at(100)), "nobody has heard of it");
+        assert!(!witness.is_suspect(new, at(100)), "the run is unknown");
         witness.see([new].into_iter(), at(100));
         witness.see([new].into_iter(), at(101));
         assert!(!witness.is_suspect(new, at(101)));
@@ -186,7 +186,7 @@ mod tests {
 
     #[test]
     fn a_run_is_gone_soon_where_nothing_listens_any_more() {
-        assert!(!witness(11).is_gone(RUN, true, at(11)), "it has just asked");
+        assert!(!witness(11).is_gone(RUN, true, at(11)), "it has just renewed");
         assert!(witness(12).is_gone(RUN, true, at(12)));
     }
 
@@ -208,7 +208,7 @@ mod tests {
         let mut witness = witness(9);
         witness.see([RUN].into_iter(), at(0));
         assert!(!witness.is_gone(RUN, false, at(9)));
-        assert!(!witness.is_gone(RUN, false, at(100)), "it heard nobody");
+        assert!(!witness.is_gone(RUN, false, at(100)), "the voter was paused");
         for second in 101..115 {
             assert!(!witness.is_gone(RUN, false, at(second)));
         }

@@ -295,7 +295,7 @@ mod tests {
     fn who_has_little_more_than_the_others_keeps_it() {
         assert_eq!(shares(110, &[100, 90]), [0; 0]);
         assert_eq!(shares(0, &[100]), [0; 0]);
-        assert_eq!(shares(7, &[]), [0; 0], "there is nobody else");
+        assert_eq!(shares(7, &[]), [0; 0], "there is no other node");
         assert_eq!(shares(0, &[0]), [0; 0]);
     }
 }

@@ -1,4 +1,4 @@
-//! Founding a cluster, and rejoining it.
+//! Tests of bootstrapping and rejoining a cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use rookery_storage::ClaimStore;
 use rookery_storage::memory::MemoryStore;
 use tempfile::TempDir;
 
-use crate::running::{Plan, Running, new, start, wait_for_voters};
+use crate::running::{NodeBuilder, GroupNode, new, start, wait_for_voters};
 
-/// Starts nodes at once that may all found a cluster, know each other's addresses, and share one store.
-async fn together(directories: Vec<TempDir>, store: &Arc<MemoryStore>) -> Vec<Running> {
-    let plans = join_all(directories.into_iter().map(|one| Plan::new(one, &[]))).await;
+/// Starts nodes concurrently. They share one store, list each other as peers, and may all bootstrap a cluster.
+async fn together(directories: Vec<TempDir>, store: &Arc<MemoryStore>) -> Vec<GroupNode> {
+    let plans = join_all(directories.into_iter().map(|one| NodeBuilder::new(one, &[]))).await;
     let addresses: Vec<String> = plans
         .iter()
         .map(|plan| plan.settings.address.clone())
@@ -42,7 +42,7 @@ async fn nodes_that_start_together_found_one_cluster() {
     members.sort_unstable();
     members.dedup();
     assert_eq!(members.len(), 3);
-    // All of them are away at once, and come back to other addresses.
+    // Stop all nodes, then restart them at new addresses.
     let mut left = Vec::new();
     for running in nodes {
         left.push(running.stop().await);
@@ -50,11 +50,11 @@ async fn nodes_that_start_together_found_one_cluster() {
     let nodes = together(left, &store).await;
     for running in &nodes {
         let id = running.node.id();
-        assert!(members.contains(&id.0), "{id} is no new member");
+        assert!(members.contains(&id.0), "{id} must keep its member id");
         running
-            .until("everybody is reached where it is now", |table| {
+            .until("all addresses are updated", |table| {
                 let members = table.members();
-                let is_there = |running: &Running| {
+                let is_there = |running: &GroupNode| {
                     let member = members.get(running.node.id());
                     member.is_some_and(|member| *member.address == *running.address)
                 };
@@ -72,13 +72,13 @@ async fn a_cluster_that_is_lost_for_good_is_replaced_only_when_somebody_says_so(
     let store = Arc::new(MemoryStore::new());
     store.claim("cluster", "verona").await.unwrap();
     let disk = tempfile::tempdir().unwrap();
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     plan.settings.claims = store.clone();
     plan.settings.directory = disk.path().to_owned();
     let waiting = tokio::time::timeout(Duration::from_secs(1), plan.start());
     assert!(waiting.await.is_err(), "it waits for the nodes of verona");
-    // The same node, which now knows the cluster that it was waiting for.
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
+    // Restart the same node, now configured to replace the cluster that it was waiting for.
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     plan.settings.claims = store.clone();
     plan.settings.directory = disk.path().to_owned();
     plan.settings.replaces = Some("verona".to_owned());
@@ -92,7 +92,7 @@ async fn a_cluster_is_not_replaced_while_one_of_its_nodes_runs() {
     let store = Arc::new(MemoryStore::new());
     let first = together(directories(1), &store).await.remove(0);
     let cluster = first.node.cluster().to_owned();
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     plan.settings.claims = store.clone();
     plan.settings.replaces = Some(cluster.clone());
     let wait = plan.settings.wait.clone();
@@ -120,7 +120,7 @@ async fn a_cluster_is_not_replaced_while_one_of_its_nodes_runs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nodes_of_another_store_or_of_another_cluster_are_refused_with_words_that_help() {
     let first = new(&[]).await;
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
     plan.settings
         .claims
         .claim("cluster", "padua")
@@ -132,7 +132,7 @@ async fn nodes_of_another_store_or_of_another_cluster_are_refused_with_words_tha
         refused.contains("the store belongs to cluster padua"),
         "{refused}"
     );
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
     plan.settings.replaces = None;
     let refused = plan.start().await.err().unwrap().to_string();
     assert!(
@@ -160,7 +160,7 @@ async fn a_node_that_lost_its_disk_takes_the_place_of_who_it_was() {
     let (lost, address) = (third.node.id(), third.address.clone());
     drop(third.stop().await);
     let listener = tokio::net::TcpListener::bind(&address).await.unwrap();
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
     plan.move_to(listener);
     let third = plan.start().await.unwrap();
     assert!(third.node.id() > lost);

@@ -1,12 +1,12 @@
-//! Nodes that leave for good.
+//! Tests of nodes that leave the cluster permanently.
 
 use rookery_cluster::ClusterError;
 use rookery_routing::{Command, Outcome};
 
-use crate::running::{Running, new, start, wait_for_voters};
+use crate::running::{GroupNode, new, start, wait_for_voters};
 
 /// Leaves the cluster, then stops.
-async fn leave(running: Running) -> tempfile::TempDir {
+async fn leave(running: GroupNode) -> tempfile::TempDir {
     running.node.leave().await.unwrap();
     running.stop().await
 }
@@ -17,7 +17,7 @@ async fn a_cluster_shrinks_to_one_node_whoever_leads() {
     let second = new(&[&first.address]).await;
     let third = new(&[&first.address]).await;
     wait_for_voters(&[&first, &second, &third]).await;
-    // The leader.
+    // The leader leaves first.
     let directory = leave(first).await;
     assert_eq!(second.bind("romeo@example.com", 1).await, Outcome::Done);
     let others = [&*second.address, &third.address];

@@ -1,18 +1,18 @@
-//! Nodes of one cluster, in one process, over loopback.
+//! Integration tests with several cluster nodes in one process, over loopback.
 #![expect(
     clippy::unwrap_used,
     clippy::expect_used,
     clippy::panic,
-    reason = "a test that cannot go on fails"
+    reason = "a test may panic"
 )]
 
 mod founding;
 mod leaving;
-mod measured;
+mod metrics;
 mod running;
-mod sharing;
-mod slow;
-mod trust;
+mod shared_address;
+mod slow_links;
+mod mutual_tls;
 mod unreachable;
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ use rookery_routing::{Answer, Change, Command, MemberId, Outcome, RunId, Session
 
 use tempfile::TempDir;
 
-use running::{Running, bind, has, new, start, wait_for_voters};
+use running::{GroupNode, bind, has, new, start, wait_for_voters};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
@@ -48,7 +48,7 @@ async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
             })
             .await;
     }
-    // All three vote: the group is one of three once this holds, and bears the loss of one.
+    // Wait until all three are voters, so that the group tolerates the loss of one.
     let (a, b) = (second.node.id(), third.node.id());
     third
         .until("three members", |table| table.members().len() == 3)
@@ -57,7 +57,7 @@ async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
     first.stop().await;
     assert_eq!(second.bind("romeo@example.com", 50).await, Outcome::Done);
     third
-        .until("the others go on", |table| {
+        .until("the other nodes continue", |table| {
             has(table, "romeo@example.com", 50)
         })
         .await;
@@ -83,7 +83,7 @@ async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
 async fn who_only_listens_is_led_as_long_as_the_leader_speaks() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
-    assert_eq!(second.node.voters(), [first.node.id()], "two have one vote");
+    assert_eq!(second.node.voters(), [first.node.id()], "two nodes, one voter");
     assert!(second.node.is_led());
     let directory = first.stop().await;
     let is_led = async |led: bool| {
@@ -93,7 +93,7 @@ async fn who_only_listens_is_led_as_long_as_the_leader_speaks() {
             }
         };
         let waited = tokio::time::timeout(Duration::from_secs(30), wait).await;
-        waited.unwrap_or_else(|_| panic!("is it led: {led}"));
+        waited.unwrap_or_else(|_| panic!("is_led never became {led}"));
     };
     is_led(false).await;
     assert_eq!(second.node.leader(), Some(MemberId(1)));
@@ -114,7 +114,7 @@ fn remove(directory: &TempDir, ending: &str) {
 }
 
 /// On a busy machine, another node may be elected first.
-async fn have_lead(asked: &Running, id: MemberId) {
+async fn have_lead(asked: &GroupNode, id: MemberId) {
     let led = || asked.node.until(|node| node.leader().is_some());
     led().await.unwrap();
     while asked.node.have_lead(id).await.is_err() {
@@ -167,7 +167,7 @@ async fn a_node_that_starts_again_is_the_same_member_with_a_new_run() {
     assert_eq!(again.node.run_id(), RunId(2));
     assert!(
         !has(again.node.table(), "juliet@example.com", 1),
-        "what its earlier run had is void"
+        "sessions of the earlier run are removed"
     );
     assert_eq!(again.bind("juliet@example.com", 2).await, Outcome::Done);
     again.stop().await;

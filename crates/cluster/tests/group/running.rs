@@ -1,4 +1,4 @@
-//! Nodes in this process.
+//! Helpers that start and control in-process test nodes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// A running node and its directory.
-pub(crate) struct Running {
+pub(crate) struct GroupNode {
     pub(crate) node: Node,
     pub(crate) proposals: Proposals,
     pub(crate) address: String,
@@ -27,15 +27,15 @@ pub(crate) struct Running {
     directory: TempDir,
 }
 
-/// A node that is to be started: its address is known before.
-pub(crate) struct Plan {
+/// A node that is not started yet. Its listener is bound, so its address is already known.
+pub(crate) struct NodeBuilder {
     pub(crate) settings: Settings,
     pub(crate) directory: TempDir,
     listener: TcpListener,
 }
 
-impl Plan {
-    /// One that starts in this directory: it may found a cluster if it has no peers.
+impl NodeBuilder {
+    /// Prepares a node in this directory. Without peers it may bootstrap a cluster.
     pub(crate) async fn new(directory: TempDir, peers: &[&str]) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let settings = Settings {
@@ -48,7 +48,7 @@ impl Plan {
                 Bootstrap::Never
             },
             claims: Arc::new(MemoryStore::new()),
-            // Each node has a store of its own here, and may claim it.
+            // Each node has its own store here, and may claim it.
             replaces: Some("nobody".to_owned()),
             secret: Secret([listener.local_addr().unwrap().port().to_le_bytes()[0]; 32]),
             clock: Clock::system(),
@@ -66,20 +66,20 @@ impl Plan {
         }
     }
 
-    /// Other nodes reach it through a test proxy.
+    /// Routes connections from other nodes through a test proxy.
     pub(crate) async fn behind_a_wire(&mut self) -> Wire {
         let wire = Wire::to(&self.settings.address).await.unwrap();
         self.settings.address = wire.address.to_string();
         wire
     }
 
-    /// It listens here instead.
+    /// Replaces the node's listener and advertised address.
     pub(crate) fn move_to(&mut self, listener: TcpListener) {
         self.settings.address = listener.local_addr().unwrap().to_string();
         self.listener = listener;
     }
 
-    pub(crate) async fn start(self) -> Result<Running, ClusterError> {
+    pub(crate) async fn start(self) -> Result<GroupNode, ClusterError> {
         let address = self.settings.address.clone();
         let registry = self.settings.registry.clone();
         let scope = TaskScope::new("node", Handle::current(), 16);
@@ -97,7 +97,7 @@ impl Plan {
         };
         assert_eq!(node.serve().await, Ok(Answer::Done));
         let proposals = node.proposals(&scope)?;
-        Ok(Running {
+        Ok(GroupNode {
             node,
             proposals,
             address,
@@ -108,17 +108,17 @@ impl Plan {
     }
 }
 
-/// Starts a node in a directory: it founds a cluster if it has no peers.
-pub(crate) async fn start(directory: TempDir, peers: &[&str]) -> Result<Running, ClusterError> {
-    Plan::new(directory, peers).await.start().await
+/// Starts a node in a directory. Without peers it bootstraps a cluster.
+pub(crate) async fn start(directory: TempDir, peers: &[&str]) -> Result<GroupNode, ClusterError> {
+    NodeBuilder::new(directory, peers).await.start().await
 }
 
-pub(crate) async fn new(peers: &[&str]) -> Running {
+pub(crate) async fn new(peers: &[&str]) -> GroupNode {
     start(tempfile::tempdir().unwrap(), peers).await.unwrap()
 }
 
-impl Running {
-    /// Stops it without notifying the others, and keeps its directory.
+impl GroupNode {
+    /// Stops the node without notifying its peers, and returns its directory.
     pub(crate) async fn stop(self) -> TempDir {
         self.node.stop().await;
         self.scope.close(Duration::ZERO).await;
@@ -173,8 +173,8 @@ pub(crate) fn has(table: &Table, account: &str, session: u64) -> bool {
     found.is_some_and(|(place, _)| place.session.0 == session)
 }
 
-/// Waits until each of these nodes sees them as the voters.
-pub(crate) async fn wait_for_voters(nodes: &[&Running]) {
+/// Waits until each of these nodes sees exactly these nodes as voters.
+pub(crate) async fn wait_for_voters(nodes: &[&GroupNode]) {
     let all: BTreeSet<_> = nodes.iter().map(|running| running.node.id()).collect();
     for running in nodes {
         let vote = |node: &Node| node.voters().into_iter().collect::<BTreeSet<_>>() == all;

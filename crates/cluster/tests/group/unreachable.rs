@@ -1,4 +1,4 @@
-//! Nodes that reach the others and are not reached by them.
+//! Tests with nodes that can connect to their peers but are unreachable themselves.
 
 use std::time::Duration;
 
@@ -8,11 +8,11 @@ use rookery_routing::{Command, Outcome, RunId, Table};
 use rookery_testkit::Wire;
 use tokio::time::timeout;
 
-use crate::running::{Plan, Running, new, wait_for_voters};
+use crate::running::{NodeBuilder, GroupNode, new, wait_for_voters};
 
 /// A node that joins `peer`, and whose advertised address is silent until its wire is unblocked.
-async fn unreachable(peer: &Running) -> (Plan, Wire) {
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&peer.address]).await;
+async fn unreachable(peer: &GroupNode) -> (NodeBuilder, Wire) {
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&peer.address]).await;
     let wire = plan.behind_a_wire().await;
     wire.block(true);
     (plan, wire)
@@ -25,7 +25,7 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
         .into_iter()
         .unzip();
     let wait = plans[0].settings.wait.clone();
-    let joining = join_all(plans.into_iter().map(Plan::start));
+    let joining = join_all(plans.into_iter().map(NodeBuilder::start));
     let outage = async {
         let runs = [RunId(2), RunId(3)];
         let are_alive = |table: &Table| runs.iter().all(|run| table.members().is_alive(*run));
@@ -51,19 +51,19 @@ async fn runs_declared_dead_while_joining_get_no_vote_and_are_replaced_by_new_ru
         tokio::join!(joining, outage)
     });
     let (joined, ()) = both.await.unwrap();
-    let joined: Vec<Running> = joined.into_iter().map(Result::unwrap).collect();
+    let joined: Vec<GroupNode> = joined.into_iter().map(Result::unwrap).collect();
     assert!(
         joined
             .iter()
             .all(|it| it.node.run_id() > RunId(3) && it.node.lease().holds())
     );
     wait_for_voters(&[&first, &joined[0], &joined[1]]).await;
-    join_all(joined.into_iter().chain([first]).map(Running::stop)).await;
+    join_all(joined.into_iter().chain([first]).map(GroupNode::stop)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_run_that_was_reported_as_unreachable_is_replaced_before_it_serves() {
-    /// Longer than peers wait before they report a run, and shorter than the leader waits before it ends a silent one.
+    /// Longer than peers wait before they report a run, shorter than the leader waits before it declares one dead.
     const OUTAGE: Duration = Duration::from_secs(7);
     let first = new(&[]).await;
     let (plan, wire) = unreachable(&first).await;

@@ -21,7 +21,7 @@ use rookery_xml::Element;
 
 use super::{DecodedMessage, Writer, open};
 
-/// Any moment, far enough from the start of the machine.
+/// An instant late enough after boot that ages can be subtracted from it.
 fn now() -> Instant {
     tokio::time::Instant::now().into_std() + Duration::from_secs(1000)
 }
@@ -85,7 +85,7 @@ fn rows() -> BoxedStrategy<RowId> {
         .boxed()
 }
 
-/// Ages in microseconds.
+/// Generates deliveries with ages of up to a million microseconds.
 fn deliveries(now: Instant) -> BoxedStrategy<Vec<Delivery>> {
     let custodies = prop_oneof![
         Just(Custody::Session),
@@ -151,7 +151,7 @@ fn submitted() -> impl Strategy<Value = ClientStanza> {
     (stanzas(), option::of(ingress)).prop_map(|(stanza, ingress)| ClientStanza { stanza, ingress })
 }
 
-fn said(now: Instant) -> BoxedStrategy<FromSession> {
+fn from_session(now: Instant) -> BoxedStrategy<FromSession> {
     let client = option::of(any::<[u8; 16]>().prop_map(ClientId::new));
     let connected = option::of(any::<u64>());
     let terms = (connected, client, any::<bool>(), any::<bool>());
@@ -177,7 +177,7 @@ fn said(now: Instant) -> BoxedStrategy<FromSession> {
     .boxed()
 }
 
-fn heard(now: Instant) -> BoxedStrategy<ToSession> {
+fn to_session(now: Instant) -> BoxedStrategy<ToSession> {
     let bound = (jids(), option::of(archives()));
     prop_oneof![
         bound.prop_map(|(jid, archive)| ToSession::Bound(Ok(BoundResource { jid, archive }))),
@@ -205,7 +205,7 @@ fn registrations() -> impl Strategy<Value = Registration> {
     )
 }
 
-fn given_back() -> impl Strategy<Value = ReturnedMessages> {
+fn returned_messages() -> impl Strategy<Value = ReturnedMessages> {
     let unbegun = (any::<u64>(), vec(any::<u32>(), 0..4));
     let unbegun = unbegun.prop_map(|(number, items)| UnprocessedItems { number, items });
     (jids(), vec(unbegun, 0..4), any::<u64>()).prop_map(|(jid, unbegun, upto)| ReturnedMessages {
@@ -226,9 +226,9 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
     ];
     prop_oneof![
         contents.prop_map(PeerMessage::Stanzas),
-        (sessions(), said(now)).prop_map(|(session, said)| PeerMessage::FromSession(session, said)),
-        (sessions(), heard(now))
-            .prop_map(|(session, heard)| PeerMessage::ToSession(session, heard)),
+        (sessions(), from_session(now)).prop_map(|(session, from_session)| PeerMessage::FromSession(session, from_session)),
+        (sessions(), to_session(now))
+            .prop_map(|(session, to_session)| PeerMessage::ToSession(session, to_session)),
         (accounts(), vec(registrations(), 0..4))
             .prop_map(|(account, all)| PeerMessage::Register(account, all)),
         accounts().prop_map(PeerMessage::AskToRegister),
@@ -236,7 +236,7 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
             accounts().prop_map(PeerMessage::Recall),
             Just(PeerMessage::Flush)
         ],
-        given_back().prop_map(PeerMessage::Returned),
+        returned_messages().prop_map(PeerMessage::Returned),
         jids().prop_map(|it| PeerMessage::Notice(Notice::Suspended(it))),
         stanzas().prop_map(|stanza| PeerMessage::ForService(stanza, None)),
         (accounts(), closes()).prop_map(|(account, why)| PeerMessage::CloseAccount(account, why)),

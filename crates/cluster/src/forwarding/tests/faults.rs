@@ -8,18 +8,18 @@ use rookery_stanza::ns;
 use rookery_xml::Element;
 
 use super::super::QueueLimits;
-use super::ends::{End, id, message};
+use super::nodes::{ForwardingNode, id, message};
 use super::{SECOND, credit, credited, until};
 
 /// Size of a large text that a client could still send.
-const LONG: usize = 100 << 10;
+const LARGE_BODY_BYTES: usize = 100 << 10;
 
-/// A peer message with a long message of this id.
-fn long_letter(number: u64) -> Envelope {
+/// A peer message that carries a large chat message with this id.
+fn large_message(number: u64) -> Envelope {
     let PeerMessage::Stanzas(Stanzas::One(stanza, None)) = message(number).message else {
         panic!("a peer message of another kind");
     };
-    let body = Element::new("body", ns::CLIENT).with_text("o".repeat(LONG));
+    let body = Element::new("body", ns::CLIENT).with_text("o".repeat(LARGE_BODY_BYTES));
     Envelope {
         message: PeerMessage::Stanzas(Stanzas::One(stanza.with_payload(body), None)),
         ..message(number)
@@ -28,7 +28,7 @@ fn long_letter(number: u64) -> Envelope {
 
 #[tokio::test]
 async fn a_letter_may_be_longer_than_the_four_megabytes_that_the_library_takes_by_itself() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let known = Bytes::from(vec![7; 5 << 20]);
     let session = SessionKey {
         jid: "juliet@capulet.example/balcony".parse().unwrap(),
@@ -44,7 +44,7 @@ async fn a_letter_may_be_longer_than_the_four_megabytes_that_the_library_takes_b
 
 #[tokio::test]
 async fn letters_go_by_another_connection_when_theirs_has_fallen_silent() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
@@ -76,16 +76,16 @@ async fn a_node_that_takes_nothing_holds_up_nobody_and_little_is_on_the_way_to_i
         messages: usize::MAX,
         bytes: 16 << 20,
     };
-    let (first, mut second) = End::two(settings).await;
+    let (first, mut second) = ForwardingNode::two(settings).await;
     let view = first.view.of_another_node();
-    let mut third = End::start(3, settings, view).await;
-    // The second waits for an entry of the log, and takes nothing before it has it.
+    let mut third = ForwardingNode::start(3, settings, view).await;
+    // The second node accepts no messages until it has applied this Raft log entry.
     first.view.apply(7);
     third.view.apply(7);
     let posted =
-        (1..).take_while(|number| first.forwarder.post(SECOND, long_letter(*number)).is_ok());
+        (1..).take_while(|number| first.forwarder.post(SECOND, large_message(*number)).is_ok());
     let posted = posted.count() as u64;
-    assert!(posted <= 1 + (16 << 20) / LONG as u64);
+    assert!(posted <= 1 + (16 << 20) / LARGE_BODY_BYTES as u64);
     first.forwarder.post(THIRD, message(1)).unwrap();
     assert_eq!(id(&third.next().await), 1);
     // By then, at most a full window has been sent.

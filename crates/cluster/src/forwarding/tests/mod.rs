@@ -1,6 +1,6 @@
-//! Peer messages between two nodes, over loopback.
+//! Tests of message forwarding between two nodes over loopback.
 
-mod ends;
+mod nodes;
 mod faults;
 mod probes;
 
@@ -15,11 +15,11 @@ use rookery_stanza::{MessageType, Stanza};
 use tokio::time::Instant;
 
 use super::{QueueLimits, TableView};
-use ends::{End, id, message};
+use nodes::{ForwardingNode, id, message};
 
 const SECOND: NodeId = NodeId(2);
 
-/// Credit for peer messages, to see which are settled.
+/// Unlimited credit, whose in-flight count shows how many messages are unsettled.
 fn credit() -> Arc<Credit> {
     Credit::new(Load {
         stanzas: usize::MAX,
@@ -52,7 +52,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 #[tokio::test]
 async fn letters_arrive_in_order_each_with_its_number_and_a_permit() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     for number in 1..=1000 {
         let posted = first.forwarder.post(SECOND, message(number)).unwrap();
         assert_eq!(posted, number);
@@ -67,7 +67,7 @@ async fn letters_arrive_in_order_each_with_its_number_and_a_permit() {
         first.forwarder.settled(SECOND) == 1000
     })
     .await;
-    let counted = |end: &End, line: &str| {
+    let counted = |end: &ForwardingNode, line: &str| {
         let text = end.registry.render();
         assert!(text.contains(line), "{line} is not in {text}");
     };
@@ -83,7 +83,7 @@ async fn letters_arrive_in_order_each_with_its_number_and_a_permit() {
 
 #[tokio::test]
 async fn a_letter_is_settled_when_its_permit_is_dropped_whatever_comes_before_it() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     for number in 1..=2 {
         first
@@ -104,7 +104,7 @@ async fn a_letter_is_settled_when_its_permit_is_dropped_whatever_comes_before_it
 
 #[tokio::test]
 async fn what_a_node_has_not_begun_is_taken_back_and_not_settled_by_it() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     for number in 1..=3 {
         first
@@ -131,7 +131,7 @@ async fn what_a_node_has_not_begun_is_taken_back_and_not_settled_by_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn letters_arrive_once_however_often_the_connection_breaks() {
     const MESSAGES: u64 = 30_000;
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
     let mut held = Vec::new();
@@ -150,7 +150,7 @@ async fn letters_arrive_once_however_often_the_connection_breaks() {
             wire.cut();
         }
         if number % 1499 == 0 {
-            // Half of them, so that what is settled has gaps when the next connection begins.
+            // Settle every second message, so that the settled ranges have gaps at the reconnect.
             held = held.into_iter().step_by(2).collect();
         }
     }
@@ -167,7 +167,7 @@ async fn an_error_that_holds_its_senders_credit_is_never_refused() {
         messages: 1,
         bytes: 1 << 20,
     };
-    let (first, _second) = End::two(settings).await;
+    let (first, _second) = ForwardingNode::two(settings).await;
     let error = |permit| {
         let error = Stanzas::One(Stanza::message(MessageType::Error), None);
         let envelope = Envelope::from(PeerMessage::Stanzas(error));
@@ -187,7 +187,7 @@ async fn too_many_letters_are_refused_unless_they_cannot_be() {
         messages: 10,
         bytes: 1 << 20,
     };
-    let (first, mut second) = End::two(settings).await;
+    let (first, mut second) = ForwardingNode::two(settings).await;
     for number in 1..=10 {
         first.forwarder.post(SECOND, message(number)).unwrap();
     }
@@ -206,7 +206,7 @@ async fn too_many_letters_are_refused_unless_they_cannot_be() {
     for _ in 1..=11 {
         drop(second.next().await);
     }
-    until("there is room again", || {
+    until("the queue has capacity again", || {
         first.forwarder.post(SECOND, message(12)).is_ok()
     })
     .await;
@@ -214,7 +214,7 @@ async fn too_many_letters_are_refused_unless_they_cannot_be() {
 
 #[tokio::test]
 async fn what_a_run_has_not_settled_comes_back_when_it_is_over() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     for number in 1..=5 {
         first
@@ -234,10 +234,10 @@ async fn what_a_run_has_not_settled_comes_back_when_it_is_over() {
     assert_eq!(back.iter().map(id).collect::<Vec<_>>(), [1, 2, 4, 5]);
     let refused = first.forwarder.post(SECOND, message(6)).unwrap_err();
     assert_eq!(id(&refused), 6);
-    assert_eq!(first.forwarder.settled(SECOND), 0, "it is on its way back");
+    assert_eq!(first.forwarder.settled(SECOND), 0, "the messages are being returned");
     until("its task has ended", || first.scope.running() < tasks).await;
 
-    let mut third = End::start(3, QueueLimits::default(), second.view.clone()).await;
+    let mut third = ForwardingNode::start(3, QueueLimits::default(), second.view.clone()).await;
     first.forwarder.post(third.node, message(7)).unwrap();
     let next = third.next().await;
     assert_eq!((id(&next), next.number), (7, 1));
@@ -246,7 +246,7 @@ async fn what_a_run_has_not_settled_comes_back_when_it_is_over() {
 
 #[tokio::test]
 async fn letters_wait_until_the_table_is_as_new_as_that_of_their_sender() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     first.view.apply(7);
     first.forwarder.post(SECOND, message(1)).unwrap();
     let early = tokio::time::timeout(Duration::from_millis(100), second.received.recv());
@@ -257,7 +257,7 @@ async fn letters_wait_until_the_table_is_as_new_as_that_of_their_sender() {
 
 #[tokio::test]
 async fn a_run_that_is_over_is_not_listened_to() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     first.forwarder.post(SECOND, message(1)).unwrap();
     drop(second.next().await);
     second.view.set(first.node, None);
@@ -270,7 +270,7 @@ async fn a_run_that_is_over_is_not_listened_to() {
 
 #[tokio::test]
 async fn what_is_dropped_by_a_node_that_stops_is_not_settled() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
     let envelope = second.next().await;
@@ -282,7 +282,7 @@ async fn what_is_dropped_by_a_node_that_stops_is_not_settled() {
 
 #[tokio::test]
 async fn an_exiting_node_waits_until_its_peer_knows_what_is_settled() {
-    let (first, mut second) = End::two(QueueLimits::default()).await;
+    let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
     let envelope = second.next().await;
@@ -296,7 +296,7 @@ async fn an_exiting_node_waits_until_its_peer_knows_what_is_settled() {
 
 #[tokio::test]
 async fn two_exiting_nodes_do_not_wait_for_each_other() {
-    let (first, second) = End::two(QueueLimits::default()).await;
+    let (first, second) = ForwardingNode::two(QueueLimits::default()).await;
     let flushes = [(&first, SECOND), (&second, first.node)];
     let flushes = flushes.map(|(end, peer)| end.forwarder.flush(vec![peer], || true));
     futures_util::future::join_all(flushes).await;

@@ -20,13 +20,13 @@ use crate::metrics::Metrics;
 use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::{Group, StorageError};
 
-struct Builder;
+struct TestStoreBuilder;
 
 /// Resources that must outlive a store under test.
-type Guard = (TempDir, mpsc::Receiver<AppliedEntry>);
+type StoreResources = (TempDir, mpsc::Receiver<AppliedEntry>);
 
-impl StoreBuilder<Group, Log, Machine, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, Log, Machine), StorageError> {
+impl StoreBuilder<Group, Log, Machine, StoreResources> for TestStoreBuilder {
+    async fn build(&self) -> Result<(StoreResources, Log, Machine), StorageError> {
         let directory = tempfile::tempdir().unwrap();
         let log = open(directory.path()).unwrap();
         let (applied, events) = mpsc::channel(16);
@@ -43,14 +43,14 @@ fn open(directory: &Path) -> Result<Log, LogError> {
 
 #[test]
 fn log_and_table_do_what_the_library_demands_of_them() {
-    Suite::test_all(Builder).unwrap();
+    Suite::test_all(TestStoreBuilder).unwrap();
 }
 
 fn entries(indices: std::ops::Range<u64>) -> Vec<openraft::Entry<Group>> {
     indices.map(|index| blank_ent(1, 1, index)).collect()
 }
 
-/// An entry with so many bytes.
+/// An entry with a payload of `bytes` bytes.
 fn long(index: u64, bytes: usize) -> openraft::Entry<Group> {
     let command = crate::raft::Command(vec![0; bytes].into());
     openraft::Entry {
@@ -98,7 +98,7 @@ async fn another_node_gets_entries_in_parts_that_arrive_between_two_heartbeats()
         next += count;
     }
     let longest = log.limited_get_log_entries(9, 10).await.unwrap();
-    assert_eq!(longest.len(), 1, "one that is longer has to travel, too");
+    assert_eq!(longest.len(), 1, "an oversized entry is sent too");
 }
 
 #[tokio::test]
@@ -134,8 +134,8 @@ async fn a_log_that_is_damaged_before_whole_records_is_refused() {
     ));
 }
 
-/// A log of two segments, as an earlier version has left it after a loss of power: the end of the first one was not synced.
-/// The second one has these entries.
+/// Opens a two-segment log as an earlier version left it after a power loss: the first segment ends with the
+/// unsynced bytes `end`. The second segment has the entries in `second`.
 async fn without_the_end_of_its_first_segment(
     end: &[u8],
     second: std::ops::Range<u64>,
@@ -169,13 +169,13 @@ async fn a_log_without_entries_of_its_first_segment_is_refused() {
     assert!(matches!(log, Err(LogError::Damaged { at: 1.., .. })));
 }
 
-/// Where the process below finds its folder.
-const FOLDER: &str = "ROOKERY_TEST_RAFT_LOG";
+/// Environment variable with the log directory for the child process below.
+const DIRECTORY_VAR: &str = "ROOKERY_TEST_RAFT_LOG";
 
-/// Fills a segment, so that its last record is one that needs no sync. Another test runs this as a process of its own.
+/// Fills a segment so that its last record needs no sync. The next test runs this as a child process.
 #[tokio::test]
 async fn a_segment_is_filled_where_the_variable_says() {
-    let Some(directory) = std::env::var_os(FOLDER).map(PathBuf::from) else {
+    let Some(directory) = std::env::var_os(DIRECTORY_VAR).map(PathBuf::from) else {
         return;
     };
     let mut log = open(&directory).unwrap();
@@ -193,7 +193,7 @@ fn a_segment_is_synced_before_the_next_one_begins() {
     let process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])
         .envs(disk.environment())
-        .env(FOLDER, disk.seen())
+        .env(DIRECTORY_VAR, disk.seen())
         .output()
         .unwrap();
     assert!(process.status.success(), "{process:?}");

@@ -1,4 +1,4 @@
-//! Three members in one thread, with disks that are as slow as the test wants.
+//! A Raft group of three members on one thread, with configurable disk latency.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -37,24 +37,24 @@ use crate::raft::log::Log;
 use crate::raft::machine::{AppliedEntry, Machine};
 use crate::raft::{self, Address, Entry, LogId, Raft, StorageError, Vote};
 
-/// Members 1, 2 and 3, of which the first leads.
+/// Members 1, 2 and 3. Member 1 is the leader.
 pub(super) struct Group {
     pub(super) members: Vec<Member>,
-    /// Where messages to members are handled.
+    /// Scope of the tasks that handle the members' requests.
     pub(super) scope: TaskScope,
-    _disks: Vec<Disk>,
+    _disks: Vec<MemberResources>,
 }
 
 /// Resources that must outlive a member.
-pub(super) type Disk = (TempDir, mpsc::Receiver<AppliedEntry>);
+pub(super) type MemberResources = (TempDir, mpsc::Receiver<AppliedEntry>);
 
 /// An in-process network.
 #[derive(Clone, Default)]
-struct Room(Arc<Mutex<BTreeMap<u64, (Raft, AppendLimiter)>>>);
+struct LocalNetwork(Arc<Mutex<BTreeMap<u64, (Raft, AppendLimiter)>>>);
 
 /// An in-process client for one member.
-struct PeerSession {
-    room: Room,
+struct LocalClient {
+    network: LocalNetwork,
     member: u64,
 }
 
@@ -64,8 +64,8 @@ struct SlowLog {
     sync: Duration,
 }
 
-/// The table of a member.
-pub(super) fn machine() -> (Disk, Machine) {
+/// Creates a member's state machine.
+pub(super) fn machine() -> (MemberResources, Machine) {
     let disk = tempfile::tempdir().unwrap();
     let (applied, events) = mpsc::channel(16);
     let metrics = Metrics::of(&Registry::new());
@@ -76,18 +76,18 @@ pub(super) fn machine() -> (Disk, Machine) {
 // === impl Group ===
 
 impl Group {
-    /// Three members, whose disks take so long to sync.
-    pub(super) async fn found(syncs: [Duration; 3]) -> Self {
-        let (room, mut members, mut disks) = (Room::default(), Vec::new(), Vec::new());
+    /// Bootstraps a group whose members have these sync latencies.
+    pub(super) async fn bootstrap(syncs: [Duration; 3]) -> Self {
+        let (network, mut members, mut disks) = (LocalNetwork::default(), Vec::new(), Vec::new());
         let scope = TaskScope::new("group", Handle::current(), 1024);
         for (id, sync) in (1..).zip(syncs) {
             let (disk, machine) = machine();
             let log = SlowLog::open(disk.0.path(), sync);
             let config = Arc::new(raft::config(Config::default().heartbeat()));
-            let raft = Raft::new(id, config, room.clone(), log, machine).await;
+            let raft = Raft::new(id, config, network.clone(), log, machine).await;
             let raft = raft.unwrap();
             let appends = AppendLimiter::new(scope.clone());
-            room.0.lock().insert(id, (raft.clone(), appends));
+            network.0.lock().insert(id, (raft.clone(), appends));
             members.push(member(id, raft));
             disks.push(disk);
         }
@@ -140,31 +140,31 @@ fn member(id: u64, raft: Raft) -> Member {
     }
 }
 
-// === impl Room ===
+// === impl LocalNetwork ===
 
-impl RaftNetworkFactory<raft::Group> for Room {
-    type Network = PeerSession;
+impl RaftNetworkFactory<raft::Group> for LocalNetwork {
+    type Network = LocalClient;
 
-    async fn new_client(&mut self, member: u64, _: &Address) -> PeerSession {
-        let room = self.clone();
-        PeerSession { room, member }
+    async fn new_client(&mut self, member: u64, _: &Address) -> LocalClient {
+        let network = self.clone();
+        LocalClient { network, member }
     }
 }
 
-type Failure = RPCError<u64, Address, RaftError<u64>>;
+type RpcFailure = RPCError<u64, Address, RaftError<u64>>;
 
-impl PeerSession {
+impl LocalClient {
     fn find(&self) -> (Raft, AppendLimiter) {
-        self.room.0.lock()[&self.member].clone()
+        self.network.0.lock()[&self.member].clone()
     }
 }
 
-impl RaftNetwork<raft::Group> for PeerSession {
+impl RaftNetwork<raft::Group> for LocalClient {
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<raft::Group>,
         _: RPCOption,
-    ) -> Result<AppendEntriesResponse<u64>, Failure> {
+    ) -> Result<AppendEntriesResponse<u64>, RpcFailure> {
         let (raft, appends) = self.find();
         let answer = appends.take(&raft, rpc).await;
         answer.map_err(|status| RPCError::Network(NetworkError::new(&status)))
@@ -174,7 +174,7 @@ impl RaftNetwork<raft::Group> for PeerSession {
         &mut self,
         rpc: VoteRequest<u64>,
         _: RPCOption,
-    ) -> Result<VoteResponse<u64>, Failure> {
+    ) -> Result<VoteResponse<u64>, RpcFailure> {
         let (raft, _) = self.find();
         let answer = raft.vote(rpc).await;
         answer.map_err(|error| RPCError::Network(NetworkError::new(&error)))
@@ -187,7 +187,7 @@ impl RaftNetwork<raft::Group> for PeerSession {
         _: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<raft::Group, Fatal<u64>>> {
-        let why = AnyError::error("nobody lacks so much here");
+        let why = AnyError::error("no member needs a snapshot in these tests");
         Err(StreamingError::Unreachable(Unreachable::new(&why)))
     }
 }

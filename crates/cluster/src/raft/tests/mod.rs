@@ -25,7 +25,7 @@ fn nothing() -> bytes::Bytes {
 #[tokio::test(start_paused = true)]
 async fn a_leader_with_a_slow_disk_keeps_its_place_however_many_propose_at_once() {
     const NODES: usize = 20;
-    let group = Group::found([Duration::from_millis(500); 3]).await;
+    let group = Group::bootstrap([Duration::from_millis(500); 3]).await;
     let leader = &group.members[0];
     let term = leader.raft.metrics().borrow().current_term;
     let proposing = (0..NODES).map(|_| async {
@@ -43,13 +43,13 @@ async fn a_leader_with_a_slow_disk_keeps_its_place_however_many_propose_at_once(
 #[tokio::test(start_paused = true)]
 async fn a_follower_whose_disk_hangs_holds_up_nobody_and_elects_nobody() {
     let hangs = Duration::from_secs(10);
-    let group = Group::found([Duration::ZERO, Duration::ZERO, hangs]).await;
+    let group = Group::bootstrap([Duration::ZERO, Duration::ZERO, hangs]).await;
     let leader = &group.members[0];
     let term = leader.raft.metrics().borrow().current_term;
     let (begin, mut most) = (Instant::now(), 0);
     while begin.elapsed() < hangs * 2 {
         let proposed = timeout(Duration::from_secs(1), leader.lead(nothing())).await;
-        proposed.expect("the others are enough").unwrap();
+        proposed.expect("the other two are a quorum").unwrap();
         most = most.max(group.scope.running());
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
@@ -59,7 +59,7 @@ async fn a_follower_whose_disk_hangs_holds_up_nobody_and_elects_nobody() {
     assert_eq!((now.current_term, now.current_leader), (term, Some(1)));
 }
 
-/// The table of millions of sessions takes seconds to read, and heartbeats have to be answered meanwhile.
+/// A snapshot with millions of sessions takes seconds to load, and heartbeats must be answered meanwhile.
 #[tokio::test]
 async fn a_table_that_comes_is_read_where_it_holds_up_nobody() {
     let (_there, mut from) = group::machine();
@@ -68,11 +68,11 @@ async fn a_table_that_comes_is_read_where_it_holds_up_nobody() {
     let snapshot = snapshot.unwrap();
     let mut installing = Box::pin(to.install_snapshot(&snapshot.meta, snapshot.snapshot));
     let begun = futures_util::poll!(&mut installing);
-    assert!(begun.is_pending(), "it was read at once");
+    assert!(begun.is_pending(), "the snapshot was loaded inline");
     installing.await.unwrap();
 }
 
-/// Time does not pass while a file is written: the second one waits for something else.
+/// The paused clock does not advance during file writes, so the timeout proves that the second snapshot is blocked.
 #[tokio::test(start_paused = true)]
 async fn a_table_that_comes_again_is_not_written_over_the_one_that_is_being_read() {
     let directory = tempfile::tempdir().unwrap();
@@ -88,7 +88,7 @@ async fn a_table_that_comes_again_is_not_written_over_the_one_that_is_being_read
     };
     let first = incoming.take(table()).await.unwrap();
     let kept = snapshot_file::newest(directory.path()).unwrap();
-    assert!(kept.is_some(), "entries may be forgotten from now on");
+    assert!(kept.is_some(), "the snapshot is saved before any purge");
     let mut second = Box::pin(incoming.take(table()));
     let early = timeout(Duration::from_secs(60), &mut second);
     assert!(early.await.is_err());

@@ -1,13 +1,13 @@
-//! The metrics that operators see during failures.
+//! Tests of the Raft metrics during failures.
 
 use std::time::Duration;
 
 use rookery_routing::{Command, RunId};
 
-use crate::running::{Plan, Running, new};
+use crate::running::{NodeBuilder, GroupNode, new};
 
 /// Waits until a metric reaches a value. Metrics are sampled once a second.
-async fn until(running: &Running, series: &str, least: f64) {
+async fn until(running: &GroupNode, series: &str, least: f64) {
     let growing = async {
         while running.metric(series) < least {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -20,7 +20,7 @@ async fn until(running: &Running, series: &str, least: f64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_says_who_is_silent_and_others_that_nobody_leads() {
     // No other node can be elected.
-    let mut founder = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
+    let mut founder = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     founder.settings.max_voters = 1;
     let first = founder.start().await.unwrap();
     first.fill_table().await;
@@ -39,7 +39,7 @@ async fn a_leader_says_who_is_silent_and_others_that_nobody_leads() {
     first.stop().await;
     let nothing = Command::Down(RunId(u32::MAX));
     tokio::select! {
-        _ = second.node.propose(&nothing) => panic!("nobody leads"),
+        _ = second.node.propose(&nothing) => panic!("there is no leader"),
         () = until(&second, "rookery_raft_proposal_retries_total", 1.0) => {}
     }
     second.stop().await;

@@ -1,4 +1,4 @@
-//! Large transfers and slow links.
+//! Tests with large transfers and slow links.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,19 +14,19 @@ use rookery_routing::{Answer, Change, Command, OnConflict, Outcome, SessionName,
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
-use crate::running::{Plan, Running, new, wait_for_voters};
+use crate::running::{NodeBuilder, GroupNode, new, wait_for_voters};
 
 /// Bandwidth of each connection, in bytes per second.
-const RATE: u32 = 10_000;
+const BYTES_PER_SECOND: u32 = 10_000;
 
 /// Time after which a voter without heartbeats has started an election: 20 heartbeats.
-const LONG: Duration = Duration::from_secs(4);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Homes that take everything and do nothing.
+/// A cluster handler that discards everything.
 #[derive(Debug)]
-struct Takers;
+struct DiscardingHandler;
 
-impl ClusterHandler for Takers {
+impl ClusterHandler for DiscardingHandler {
     fn receive(&self, _: NodeId, _: Vec<Envelope>) -> BoxFuture<'_, ()> {
         async {}.boxed()
     }
@@ -56,16 +56,16 @@ impl ClusterHandler for Takers {
     }
 }
 
-fn forwarder(of: &Running) -> Forwarder {
+fn forwarder(of: &GroupNode) -> Forwarder {
     let forwarder = of
         .node
         .forwarder(QueueLimits::default(), &of.registry, &of.scope);
-    forwarder.open(Arc::new(Takers));
+    forwarder.open(Arc::new(DiscardingHandler));
     forwarder
 }
 
-async fn plan(peer: &Running) -> Plan {
-    Plan::new(tempfile::tempdir().unwrap(), &[&peer.address]).await
+async fn plan(peer: &GroupNode) -> NodeBuilder {
+    NodeBuilder::new(tempfile::tempdir().unwrap(), &[&peer.address]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -79,13 +79,13 @@ async fn a_voter_hears_its_leader_while_the_table_or_letters_come_by_a_slow_wire
     let elections = || (first.node.term(), first.node.leader());
     let before = elections();
 
-    let mut plan = Plan::new(directory, &[&first.address]).await;
+    let mut plan = NodeBuilder::new(directory, &[&first.address]).await;
     let wire = plan.behind_a_wire().await;
-    wire.slow_down(RATE);
+    wire.slow_down(BYTES_PER_SECOND);
     let begin = Instant::now();
     let third = plan.start().await.unwrap();
     assert_eq!(elections(), before);
-    assert!(begin.elapsed() > LONG, "the table is too small to tell");
+    assert!(begin.elapsed() > ELECTION_TIMEOUT, "the table is too small for this test");
 
     let (from, _to) = (forwarder(&first), forwarder(&third));
     let begin = Instant::now();
@@ -101,7 +101,7 @@ async fn a_voter_hears_its_leader_while_the_table_or_letters_come_by_a_slow_wire
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(elections(), before);
-    assert!(begin.elapsed() > LONG, "the letter is too short to tell");
+    assert!(begin.elapsed() > ELECTION_TIMEOUT, "the message is too small for this test");
     for running in [first, second, third] {
         running.stop().await;
     }
@@ -114,7 +114,7 @@ async fn who_lacks_the_table_does_not_vote_and_holds_up_nobody() {
     first.fill_table().await;
     let mut plan = plan(&first).await;
     let wire = plan.behind_a_wire().await;
-    wire.slow_down(RATE / 2);
+    wire.slow_down(BYTES_PER_SECOND / 2);
     let others = async {
         let is_admitted = |table: &Table| table.members().len() == 3;
         first.until("the third is a member", is_admitted).await;
@@ -138,7 +138,7 @@ async fn who_lacks_the_table_does_not_vote_and_holds_up_nobody() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_five_megabytes_reaches_every_node() {
     let heartbeat = Duration::from_secs(2);
-    let mut founder = Plan::new(tempfile::tempdir().unwrap(), &[]).await;
+    let mut founder = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     founder.settings.heartbeat = heartbeat;
     let first = founder.start().await.unwrap();
     let mut second = plan(&first).await;

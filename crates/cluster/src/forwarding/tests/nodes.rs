@@ -25,32 +25,32 @@ use crate::listener;
 use crate::peer_api::PeerApi;
 use crate::peers::Peers;
 
-/// A routing table that the test writes. Both nodes see the same one; how far each has applied it is its own.
+/// A routing table that the test controls. Nodes share its content, but each has its own applied index.
 #[derive(Clone, Debug)]
-pub(super) struct View {
+pub(super) struct FakeTable {
     applied: watch::Sender<u64>,
     nodes: Arc<Mutex<HashMap<NodeId, Arc<str>>>>,
 }
 
-/// One node.
-pub(super) struct End {
+/// A test node that consists of a forwarder and its listener.
+pub(super) struct ForwardingNode {
     pub(super) node: NodeId,
     pub(super) forwarder: Forwarder,
-    pub(super) view: View,
+    pub(super) view: FakeTable,
     pub(super) registry: Registry,
-    /// The messages that it has received.
+    /// Messages received from peers.
     pub(super) received: mpsc::Receiver<Envelope>,
     pub(super) scope: TaskScope,
 }
 
 #[derive(Debug)]
-struct Homes {
+struct RecordingHandler {
     received: mpsc::Sender<Envelope>,
 }
 
-// === impl View ===
+// === impl FakeTable ===
 
-impl View {
+impl FakeTable {
     pub(super) fn new() -> Self {
         Self {
             applied: watch::Sender::new(1),
@@ -58,7 +58,7 @@ impl View {
         }
     }
 
-    /// The same table on another node, which applies it by itself.
+    /// A view of the same table for another node, with its own applied index.
     pub(super) fn of_another_node(&self) -> Self {
         Self {
             applied: watch::Sender::new(*self.applied.borrow()),
@@ -70,7 +70,7 @@ impl View {
         self.applied.send_replace(index);
     }
 
-    /// Adds or ends a run.
+    /// Adds a run to the table, or removes it if `address` is `None`.
     pub(super) fn set(&self, node: NodeId, address: Option<&Arc<str>>) {
         let mut nodes = self.nodes.lock();
         match address {
@@ -80,7 +80,7 @@ impl View {
     }
 }
 
-impl TableView for View {
+impl TableView for FakeTable {
     fn applied(&self) -> u64 {
         *self.applied.borrow()
     }
@@ -97,9 +97,9 @@ impl TableView for View {
     }
 }
 
-// === impl Homes ===
+// === impl RecordingHandler ===
 
-impl ClusterHandler for Homes {
+impl ClusterHandler for RecordingHandler {
     fn receive(&self, _: NodeId, peer_messages: Vec<Envelope>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             for envelope in peer_messages {
@@ -133,21 +133,21 @@ impl ClusterHandler for Homes {
     }
 }
 
-// === impl End ===
+// === impl ForwardingNode ===
 
-impl End {
-    /// Starts a run of a node, which the table has from then on. Returns where it really listens, too.
-    pub(super) async fn start(run: u32, settings: QueueLimits, view: View) -> Self {
+impl ForwardingNode {
+    /// Starts a run of a node and adds it to the table.
+    pub(super) async fn start(run: u32, settings: QueueLimits, view: FakeTable) -> Self {
         let socket = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address: Arc<str> = socket.local_addr().unwrap().to_string().into();
         let scope = TaskScope::new("node", Handle::current(), 64);
         let cluster = "verona".to_owned();
-        let door = ForwardingService::default();
+        let service = ForwardingService::default();
         let checking = ClusterCheck {
             cluster: cluster.clone(),
         };
         let server = listener::server()
-            .add_service(listener::messages(door.clone(), checking))
+            .add_service(listener::messages(service.clone(), checking))
             .serve_with_incoming(TcpIncoming::from(socket).with_nodelay(Some(true)));
         let serving = async move { server.await.unwrap() };
         scope.spawn("listener", serving).unwrap();
@@ -165,9 +165,9 @@ impl End {
         let peers: Arc<dyn PeerApi> = Arc::new(peers);
         let run = (RunId(run), peers);
         let forwarder = Forwarder::new(settings, table, run, &registry, &scope);
-        door.open(forwarder.clone());
+        service.open(forwarder.clone());
         let (received, handed_in) = mpsc::channel(1 << 20);
-        forwarder.open(Arc::new(Homes { received }));
+        forwarder.open(Arc::new(RecordingHandler { received }));
         Self {
             node,
             forwarder,
@@ -180,7 +180,7 @@ impl End {
 
     /// Two nodes, the first with these settings.
     pub(super) async fn two(settings: QueueLimits) -> (Self, Self) {
-        let view = View::new();
+        let view = FakeTable::new();
         let there = view.of_another_node();
         let first = Self::start(1, settings, view).await;
         let second = Self::start(2, QueueLimits::default(), there).await;
@@ -195,7 +195,7 @@ impl End {
         wire
     }
 
-    /// How many stanzas have left for a node.
+    /// Number of stanzas sent to a node.
     pub(super) fn sent_to(&self, node: NodeId) -> u64 {
         let address = self.view.address(node).unwrap();
         self.forwarder.shared.metrics.peer(&address).sent.get()
@@ -203,11 +203,11 @@ impl End {
 
     /// The next received message, with a generous timeout.
     pub(super) async fn next(&mut self) -> Envelope {
-        soon(self.received.recv()).await.unwrap()
+        with_timeout(self.received.recv()).await.unwrap()
     }
 }
 
-/// A peer message with a message of this id.
+/// A peer message that carries a chat message with this id.
 pub(super) fn message(id: u64) -> Envelope {
     let to: BareJid = "juliet@capulet.example".parse().unwrap();
     let stanza = Stanza::message(MessageType::Chat)
@@ -216,7 +216,7 @@ pub(super) fn message(id: u64) -> Envelope {
     PeerMessage::Stanzas(Stanzas::One(stanza, None)).into()
 }
 
-/// The id of the message in a peer message.
+/// The id of the stanza in a peer message.
 pub(super) fn id(envelope: &Envelope) -> u64 {
     let PeerMessage::Stanzas(Stanzas::One(stanza, _)) = &envelope.message else {
         panic!("{envelope:?}");
@@ -225,7 +225,7 @@ pub(super) fn id(envelope: &Envelope) -> u64 {
 }
 
 /// Applies a generous timeout.
-pub(super) async fn soon<T>(what: impl Future<Output = T>) -> T {
+pub(super) async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
     let waited = tokio::time::timeout(Duration::from_secs(30), what).await;
-    waited.expect("it takes far too long")
+    waited.expect("timed out")
 }

@@ -1,4 +1,4 @@
-//! Mutual TLS between nodes.
+//! Test of mutual TLS between nodes.
 
 use std::path::Path;
 
@@ -7,7 +7,7 @@ use rookery_routing::Outcome;
 use rookery_testkit::Authority;
 use rookery_tls::{NodeConfig, NodeTls};
 
-use crate::running::{Plan, Running};
+use crate::running::{NodeBuilder, GroupNode};
 
 const CLUSTER: &str = "verona.example";
 
@@ -28,9 +28,9 @@ fn tls(authority: &Authority, directory: &Path) -> Option<NodeTls> {
     NodeTls::load(&config).unwrap()
 }
 
-async fn start(authority: Option<&Authority>, peers: &[&str]) -> Result<Running, ClusterError> {
+async fn start(authority: Option<&Authority>, peers: &[&str]) -> Result<GroupNode, ClusterError> {
     let files = tempfile::tempdir().unwrap();
-    let mut plan = Plan::new(tempfile::tempdir().unwrap(), peers).await;
+    let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), peers).await;
     plan.settings.tls = authority.and_then(|authority| tls(authority, files.path()));
     plan.start().await
 }

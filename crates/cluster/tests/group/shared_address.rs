@@ -1,4 +1,4 @@
-//! Nodes that advertise the same address by mistake.
+//! Test with two nodes that advertise the same address by mistake.
 
 use std::future::pending;
 use std::pin::pin;
@@ -15,10 +15,10 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
-use crate::running::{Plan, new};
+use crate::running::{NodeBuilder, new};
 
 /// Proxies each connection to the address currently in `behind`.
-async fn pass_on(front: TcpListener, behind: Arc<Mutex<String>>) {
+async fn proxy(front: TcpListener, behind: Arc<Mutex<String>>) {
     let mut connections = JoinSet::new();
     while let Ok((mut client, _)) = front.accept().await {
         let to = behind.lock().clone();
@@ -29,8 +29,9 @@ async fn pass_on(front: TcpListener, behind: Arc<Mutex<String>>) {
     }
 }
 
-/// A node that has lost its disk returns as a new member at its former address, and the former member is removed. Here the
-/// former member still runs. The newer one serves only if it has its lease before the former one first calls it.
+/// A node that lost its disk rejoins as a new member at its old address, and the old member is removed.
+///
+/// Here the old member still runs. The new one serves only if it gets its lease before the old one first calls it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_goes_on_is_not_removed_for_a_newer_one_at_its_address() {
     let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -38,11 +39,11 @@ async fn a_member_that_goes_on_is_not_removed_for_a_newer_one_at_its_address() {
     let behind = Arc::new(Mutex::new(String::new()));
     let scope = TaskScope::new("front", Handle::current(), 1);
     scope
-        .spawn("front", pass_on(front, Arc::clone(&behind)))
+        .spawn("front", proxy(front, Arc::clone(&behind)))
         .unwrap();
     let first = new(&[]).await;
     let at_that_address = async || {
-        let mut plan = Plan::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
+        let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
         *behind.lock() = std::mem::replace(&mut plan.settings.address, address.clone());
         plan
     };
