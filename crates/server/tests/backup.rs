@@ -1,4 +1,4 @@
-//! Backups of real servers: made while these work, put back after all is lost, and moved to another store.
+//! Backup tests with real servers: online backup, restore after total data loss, and migration between stores.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
@@ -16,21 +16,21 @@ use rookery_storage::message_log::MemoryLog;
 use rookery_testkit::{Client, Options, Redis, Server};
 use sha2::Sha256;
 
-const CHEAP: &str = "\n[auth]\niterations = 4096\n";
+const FAST_HASHING: &str = "\n[auth]\niterations = 4096\n";
 const MAM: &str = "urn:xmpp:mam:2";
-/// What names a client's installation (XEP-0388).
-const AGENT: &str = "<user-agent id='d4565fa7-4d72-4749-b3d3-740edbf87770'/>";
+/// Identifies a client installation (XEP-0388).
+const USER_AGENT: &str = "<user-agent id='d4565fa7-4d72-4749-b3d3-740edbf87770'/>";
 
 async fn server(extra: &str) -> Server {
     let options = Options {
-        extra: format!("{CHEAP}{extra}"),
+        extra: format!("{FAST_HASHING}{extra}"),
         accounts: vec!["alice".to_owned(), "bob".to_owned()],
         ..Options::default()
     };
     Server::start(options).await.unwrap()
 }
 
-/// Exit code, and all that was printed.
+/// Runs a command and returns its exit code and combined output.
 fn run(server: &Server, arguments: &[&str]) -> (i32, String) {
     let output = server.command(arguments).unwrap();
     let text = [output.stdout, output.stderr].concat();
@@ -63,7 +63,7 @@ fn begin(server: &Server, arguments: &[&str]) -> Child {
     command.stdout(Stdio::null()).spawn().unwrap()
 }
 
-/// Sends Bob, who is away, messages up to this number, and waits until all are durable.
+/// Sends numbered offline messages to Bob until `sent` reaches `up_to`, and waits until all are durable.
 async fn tell(alice: &mut Client, sent: &mut usize, up_to: usize) {
     while *sent < up_to {
         alice
@@ -72,11 +72,11 @@ async fn tell(alice: &mut Client, sent: &mut usize, up_to: usize) {
             .unwrap();
         *sent += 1;
     }
-    // An answer from his address comes after whatever was sent there before.
+    // The reply from Bob's JID comes after all earlier stanzas to it are processed.
     alice.ping("bob@localhost").await.unwrap();
 }
 
-/// Logs in by SASL2 (XEP-0388); the answer.
+/// Logs in with SASL2 (XEP-0388) and returns the server's response.
 async fn authenticate(server: &Server, mechanism: &str, response: &[u8], more: &str) -> String {
     let trust = server.trust(&[]).unwrap();
     let mut client = Client::connect(server.c2s).await.unwrap();
@@ -86,14 +86,14 @@ async fn authenticate(server: &Server, mechanism: &str, response: &[u8], more: &
     let response = STANDARD.encode(response);
     let authenticate = format!(
         "<authenticate xmlns='urn:xmpp:sasl:2' mechanism='{mechanism}'>\
-         <initial-response>{response}</initial-response>{AGENT}{more}</authenticate>"
+         <initial-response>{response}</initial-response>{USER_AGENT}{more}</authenticate>"
     );
     client.send(authenticate).await.unwrap();
     client.element().await.unwrap();
     String::from_utf8(client.raw().to_vec()).unwrap()
 }
 
-/// A token for Alice (XEP-0484 §3).
+/// Requests a FAST token for Alice (XEP-0484 §3).
 async fn token(server: &Server) -> String {
     let response = format!("\0alice\0{}", Server::PASSWORD);
     let wanted = "<request-token xmlns='urn:xmpp:fast:0' mechanism='HT-SHA-256-NONE'/>";
@@ -102,8 +102,8 @@ async fn token(server: &Server) -> String {
     token.split(['"', '\'']).nth(1).unwrap().to_owned()
 }
 
-/// Whether Alice is let in by her token.
-async fn is_let_in(server: &Server, token: &str) -> bool {
+/// Whether Alice can log in with this token.
+async fn token_is_accepted(server: &Server, token: &str) -> bool {
     let mut hash = Hmac::<Sha256>::new_from_slice(token.as_bytes()).unwrap();
     hash.update(b"Initiator");
     let response = [b"alice\0", &hash.finalize().into_bytes()[..]].concat();
@@ -112,14 +112,14 @@ async fn is_let_in(server: &Server, token: &str) -> bool {
     answer.starts_with("<success")
 }
 
-/// The id of the first message in Alice's archive, and how many there are.
+/// The id of the first message in Alice's archive, and the number of messages.
 async fn archive(alice: &mut Client) -> (String, usize) {
-    let first = asked(alice, 1, "first").await;
-    (first, asked(alice, 0, "count").await.parse().unwrap())
+    let first = rsm_value(alice, 1, "first").await;
+    (first, rsm_value(alice, 0, "count").await.parse().unwrap())
 }
 
-/// What the end of a page of the archive says (XEP-0059).
-async fn asked(alice: &mut Client, most: u8, what: &str) -> String {
+/// Queries the archive and returns the text of one child of the RSM `<set/>` (XEP-0059).
+async fn rsm_value(alice: &mut Client, most: u8, what: &str) -> String {
     let set = "http://jabber.org/protocol/rsm";
     let query = format!(
         "<iq type='set' id='m'><query xmlns='{MAM}'><set xmlns='{set}'><max>{most}</max></set></query></iq>"
@@ -149,12 +149,12 @@ async fn whatever_was_acknowledged_before_a_backup_began_comes_back_with_it() {
             tell(&mut alice, &mut sent, more).await;
         }
         assert!(child.wait().unwrap().success());
-        let said = done(&server, &["backup", "verify", file]);
-        let messages = said.rsplit("messages: ").next().unwrap().trim();
+        let printed = done(&server, &["backup", "verify", file]);
+        let messages = printed.rsplit("messages: ").next().unwrap().trim();
         let messages: usize = messages.parse().unwrap();
         assert!(
             (2 * before..=2 * sent).contains(&messages),
-            "{before}: {said}"
+            "{before}: {printed}"
         );
     }
     let (first, _) = archive(&mut alice).await;
@@ -167,8 +167,8 @@ async fn whatever_was_acknowledged_before_a_backup_began_comes_back_with_it() {
     server.restart().await.unwrap();
 
     assert!(
-        is_let_in(&server, &token).await,
-        "by the token that she had"
+        token_is_accepted(&server, &token).await,
+        "the old token still works"
     );
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let roster = "<iq type='get' id='r'><query xmlns='jabber:iq:roster'/></iq>";
@@ -185,7 +185,7 @@ async fn whatever_was_acknowledged_before_a_backup_began_comes_back_with_it() {
     }
 }
 
-/// All that is in a backup, by account.
+/// The contents of a backup, by account.
 async fn contents(file: &Path) -> BTreeMap<String, (AccountCopy, Vec<RowCopy>)> {
     let (store, log) = (MemoryStore::new(), MemoryLog::new());
     let target = Target {
@@ -216,8 +216,8 @@ async fn contents(file: &Path) -> BTreeMap<String, (AccountCopy, Vec<RowCopy>)> 
     contents
 }
 
-/// A configuration of its own in the folder of the server, with another `data_dir`.
-fn session_transfer(server: &Server, name: &str, store: &str) -> PathBuf {
+/// Writes a second configuration file into the server's directory, with its own `data_dir` and this store.
+fn write_config(server: &Server, name: &str, store: &str) -> PathBuf {
     let folder = server.directory();
     let path = folder.join(format!("{name}.toml"));
     let data = folder.join(name);
@@ -245,8 +245,8 @@ async fn a_backup_leads_from_one_store_to_another_and_back() {
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.code().unwrap(), text)
     };
-    let in_redis = session_transfer(&server, "redis", &redis.configuration());
-    let in_files = session_transfer(&server, "files", "");
+    let in_redis = write_config(&server, "redis", &redis.configuration());
+    let in_files = write_config(&server, "files", "");
     let files = ["1", "2", "3"].map(|name| folder.join(name));
     let [first, second, third] = &files;
     for (config, what, file) in [
@@ -334,7 +334,7 @@ fn back_up_through_redis(server: &Server) -> String {
     let files = ["embedded", "redis"].map(|name| server.directory().join(format!("{name}.backup")));
     let [first, second] = [&files[0], &files[1]].map(|file| file.to_str().unwrap());
     done(server, &["backup", "create", first]);
-    let in_redis = session_transfer(server, "redis", &redis.configuration());
+    let in_redis = write_config(server, "redis", &redis.configuration());
     for arguments in [["backup", "restore", first], ["backup", "create", second]] {
         let mut command = Command::new(env!("CARGO_BIN_EXE_rookery"));
         let output = command

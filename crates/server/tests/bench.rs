@@ -1,4 +1,4 @@
-//! The load generator against a server of its own.
+//! Runs the load generator against a test server.
 
 use rookery_testkit::{Options, Server};
 

@@ -1,4 +1,4 @@
-//! `rookery check`, as the pods of `helm test` run it: with a cluster that works, and with what does not.
+//! Tests of `rookery check`, run as the `helm test` pods run it, against working and broken clusters.
 #![expect(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -13,14 +13,14 @@ use std::time::Duration;
 use rookery_testkit::{Authority, Cluster, NameServer, Options, Server};
 use tokio::time::Instant;
 
-/// What a check of a cluster is told besides its name and its nodes.
-struct Check<'a> {
+/// Runs `rookery check` against a cluster, with an accounts file and a CA file.
+struct CheckRunner<'a> {
     cluster: &'a Cluster,
     accounts: String,
     ca: String,
 }
 
-impl<'a> Check<'a> {
+impl<'a> CheckRunner<'a> {
     fn new(cluster: &'a Cluster) -> Self {
         let directory = cluster.nodes[0].directory();
         let list =
@@ -37,7 +37,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    /// Runs a check: its exit code, and the line that it prints.
+    /// Runs a check and returns its exit code and its one line of output.
     fn run(&self, name: &str, nodes: &[String]) -> (i32, String) {
         let mut arguments = vec!["check", name];
         arguments.extend(nodes.iter().map(String::as_str));
@@ -45,7 +45,7 @@ impl<'a> Check<'a> {
             arguments.extend(["--accounts", &self.accounts, "--ca", &self.ca]);
         }
         if name == "nodes" {
-            // Whoever runs the test may have other work.
+            // The test machine may be busy.
             arguments.extend(["--within", "60000"]);
         }
         let output = self.cluster.nodes[0].command(&arguments).unwrap();
@@ -60,7 +60,7 @@ fn write(path: &Path, text: &str) -> String {
     path.display().to_string()
 }
 
-/// Waits until a node has heard that a probe arrived at another one.
+/// Waits until a node has completed a delivery probe to another node.
 async fn until_probed(node: &Server) {
     let deadline = Instant::now() + Duration::from_secs(60);
     let probes = "rookery_cluster_probe_duration_seconds_count";
@@ -93,17 +93,17 @@ async fn a_cluster_passes_the_checks_as_long_as_it_works() {
     let mut cluster = Cluster::start(3, options).await.unwrap();
     let clients: Vec<String> = cluster.nodes.iter().map(|it| it.c2s.to_string()).collect();
     let ops: Vec<String> = cluster.nodes.iter().map(|it| it.ops.to_string()).collect();
-    let mut check = Check::new(&cluster);
+    let mut check = CheckRunner::new(&cluster);
 
-    let (code, said) = check.run("login", &clients[..1]);
+    let (code, printed) = check.run("login", &clients[..1]);
     let how = "by TLS 1.3, SCRAM-SHA-256-PLUS and stream management";
-    assert!(code == 0 && said.contains(how), "{said}");
-    let (code, said) = check.run("nodes", &clients);
+    assert!(code == 0 && printed.contains(how), "{printed}");
+    let (code, printed) = check.run("nodes", &clients);
     let all = "3 nodes work: 600 messages arrived once and in order";
-    assert!(code == 0 && said.contains(all), "{said}");
+    assert!(code == 0 && printed.contains(all), "{printed}");
     until_probed(&cluster.nodes[0]).await;
-    let (code, said) = check.run("metrics", &ops);
-    assert!(code == 0 && said.contains("read from 3 nodes"), "{said}");
+    let (code, printed) = check.run("metrics", &ops);
+    assert!(code == 0 && printed.contains("read from 3 nodes"), "{printed}");
 
     let directory = tempfile::tempdir().unwrap();
     let trusted = std::mem::replace(
@@ -113,22 +113,22 @@ async fn a_cluster_passes_the_checks_as_long_as_it_works() {
             &Authority::new("other").unwrap().pem(),
         ),
     );
-    let (code, said) = check.run("login", &clients[..1]);
+    let (code, printed) = check.run("login", &clients[..1]);
     assert!(
-        code == 1 && said.contains("invalid peer certificate"),
-        "{said}"
+        code == 1 && printed.contains("invalid peer certificate"),
+        "{printed}"
     );
     check.ca = trusted;
     check.accounts = write(&directory.path().join("list"), "romeo@localhost wrong\n");
-    let (code, said) = check.run("login", &clients[..1]);
-    assert!(code == 1 && said.contains("romeo cannot log in"), "{said}");
-    assert!(!said.contains("wrong"), "it repeats the password: {said}");
+    let (code, printed) = check.run("login", &clients[..1]);
+    assert!(code == 1 && printed.contains("romeo cannot log in"), "{printed}");
+    assert!(!printed.contains("wrong"), "it repeats the password: {printed}");
 
     cluster.nodes[2].kill().unwrap();
-    let check = Check::new(&cluster);
+    let check = CheckRunner::new(&cluster);
     for (name, nodes) in [("nodes", &clients), ("metrics", &ops)] {
-        let (code, said) = check.run(name, nodes);
-        assert!(code == 1 && said.contains(&nodes[2]), "{said}");
+        let (code, printed) = check.run(name, nodes);
+        assert!(code == 1 && printed.contains(&nodes[2]), "{printed}");
     }
 }
 

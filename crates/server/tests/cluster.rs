@@ -1,4 +1,4 @@
-//! Servers that are nodes of one cluster, each a process of its own: who belongs to it, and who is told why not.
+//! Tests of cluster membership and join errors, with one process per node.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::path::Path;
@@ -7,18 +7,18 @@ use futures_util::future::try_join_all;
 use rookery_testkit::{Authority, Cluster, Options, Redis, Server};
 use tokio::time::{Duration, Instant, sleep};
 
-/// What a node has written down about who it is.
+/// The identity that a node has saved on disk.
 fn identity(server: &Server) -> toml::Table {
     let file = server.data().join("cluster/identity.toml");
     std::fs::read_to_string(file).unwrap().parse().unwrap()
 }
 
-/// Why one more node does not start.
+/// Adds a node that must fail to start, and returns the error.
 async fn refused(cluster: &mut Cluster) -> String {
     cluster.grow().await.unwrap_err().to_string()
 }
 
-/// Settings of a node that has a certificate of this authority.
+/// TLS settings for a node with a certificate from this authority.
 fn certified(authority: &Authority, directory: &Path) -> String {
     let issued = authority.issue("rookery-cluster").unwrap();
     let path = |name: &str, text: String| {
@@ -49,7 +49,7 @@ async fn all_nodes_may_be_away_at_once_and_come_back_as_who_they_were() {
             .all(|one| one["secret"] == before[0]["secret"])
     );
     assert_ne!(before[1]["member"], before[2]["member"]);
-    // The last is killed: it has told nobody.
+    // The last node is killed, so it does not notify its peers.
     for node in &mut cluster.nodes[..2] {
         let ended = node.terminate().await.unwrap();
         assert_eq!(ended.code(), Some(0), "{}", node.log());
@@ -71,7 +71,7 @@ async fn a_node_that_waits_for_the_others_has_started_and_is_not_ready() {
     }
     let (first, others) = cluster.nodes.split_first_mut().unwrap();
     first.launch().unwrap();
-    // Alone it has no majority.
+    // A single node has no quorum.
     while first
         .get("/startupz")
         .await
@@ -124,13 +124,13 @@ async fn sessions_of_a_node_that_died_take_no_memory_on_the_others() {
     cluster.nodes[0].until_metric(entries, 0.0).await.unwrap();
 }
 
-/// Starts a server where `rookery-nodes` stands for three addresses, as the name of a headless service does.
+/// A command prefix under which `rookery-nodes` resolves to three addresses, like a headless service.
 fn in_a_service(directory: &Path) -> Vec<String> {
     let hosts = directory.join("hosts");
     let lines = (2..5).map(|host| format!("127.0.0.{host} rookery-nodes\n"));
     std::fs::write(&hosts, lines.collect::<String>()).unwrap();
     let script = format!("mount --bind {} /etc/hosts && exec \"$@\"", hosts.display());
-    let words = [
+    let message = [
         "unshare",
         "--map-root-user",
         "--mount",
@@ -139,13 +139,13 @@ fn in_a_service(directory: &Path) -> Vec<String> {
         &script,
         "sh",
     ];
-    words.map(str::to_owned).to_vec()
+    message.map(str::to_owned).to_vec()
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pods_that_start_at_once_find_each_other_by_the_name_of_their_service() {
     let (redis, directory) = (Redis::start().unwrap(), tempfile::tempdir().unwrap());
-    // One for all, at addresses that nobody else takes.
+    // All nodes share one port, on loopback addresses that no other test uses.
     let port = 10_000 + std::process::id() % 20_000;
     let starting = (2..5).map(|host| {
         Server::start(Options {
@@ -174,11 +174,11 @@ async fn who_cannot_be_trusted_is_told_what_to_look_at() {
     };
     let mut cluster = Cluster::start(2, options).await.unwrap();
     cluster.options.extra = certified(&theirs, files[1].path());
-    let words = refused(&mut cluster).await;
-    assert!(words.contains("exit status: 2"), "{words}");
+    let message = refused(&mut cluster).await;
+    assert!(message.contains("exit status: 2"), "{message}");
     assert!(
-        words.contains("signed by an authority in cluster.tls.ca"),
-        "{words}"
+        message.contains("signed by an authority in cluster.tls.ca"),
+        "{message}"
     );
 }
 
@@ -189,23 +189,23 @@ async fn a_node_of_another_cluster_or_store_and_one_with_half_a_disk_are_told_wh
     let (ours, theirs) = (identity(&verona.nodes[0]), identity(&padua.nodes[0]));
     let [ours, theirs] = [&ours, &theirs].map(|one| one["cluster"].as_str().unwrap().to_owned());
 
-    // The peers of the one, and the Redis of the other.
+    // Use the peers of one cluster with the Redis of the other.
     std::mem::swap(&mut verona.redis, &mut padua.redis);
-    let words = refused(&mut verona).await;
+    let message = refused(&mut verona).await;
     assert!(
-        words.contains(&format!("the store belongs to cluster {theirs}")),
-        "{words}"
+        message.contains(&format!("the store belongs to cluster {theirs}")),
+        "{message}"
     );
     std::mem::swap(&mut verona.redis, &mut padua.redis);
 
-    // The disk of the one, and the peers of the other.
+    // Use the disk of one cluster with the peers of the other.
     padua.nodes[0].terminate().await.unwrap();
     verona.options.data = Some(padua.nodes[0].data().to_owned());
-    let words = refused(&mut verona).await;
+    let message = refused(&mut verona).await;
     let own = format!(
         "this node belongs to cluster {theirs}, but the nodes in cluster.peers belong to {ours}"
     );
-    assert!(words.contains(&own), "{words}");
+    assert!(message.contains(&own), "{message}");
 
     let last = &mut verona.nodes[1];
     last.terminate().await.unwrap();
@@ -215,9 +215,9 @@ async fn a_node_of_another_cluster_or_store_and_one_with_half_a_disk_are_told_wh
             std::fs::remove_file(path).unwrap();
         }
     }
-    let words = last.restart().await.unwrap_err().to_string();
+    let message = last.restart().await.unwrap_err().to_string();
     assert!(
-        words.contains("its Raft log is missing: remove the directory"),
-        "{words}"
+        message.contains("its Raft log is missing: remove the directory"),
+        "{message}"
     );
 }

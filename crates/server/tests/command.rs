@@ -1,4 +1,4 @@
-//! The command `rookery` without a running server: what it prints, and how it exits.
+//! Tests of the output and exit codes of the `rookery` command without a running server.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::collections::BTreeMap;
@@ -12,17 +12,17 @@ use rookery_storage::message_log::MessageLog;
 use rookery_storage_embedded::{EmbeddedLog, LogConfig};
 use tempfile::TempDir;
 
-/// A working directory, with a configuration whose store is cheap to fill.
-struct Place(TempDir);
+/// A temporary working directory with a configuration file.
+struct WorkDir(TempDir);
 
-impl Place {
+impl WorkDir {
     fn new(configuration: &str) -> Self {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("rookery.toml"), configuration).unwrap();
         Self(directory)
     }
 
-    fn with_cheap_passwords() -> Self {
+    fn with_fast_hashing() -> Self {
         Self::new("[auth]\niterations = 4096\n")
     }
 
@@ -39,11 +39,11 @@ impl Place {
         command
     }
 
-    fn run(&self, arguments: &[&str]) -> Ended {
+    fn run(&self, arguments: &[&str]) -> CommandResult {
         self.command(arguments).output().unwrap().into()
     }
 
-    fn run_with_input(&self, arguments: &[&str], input: &str) -> Ended {
+    fn run_with_input(&self, arguments: &[&str], input: &str) -> CommandResult {
         let mut command = self.command(arguments);
         command
             .stdin(Stdio::piped())
@@ -60,15 +60,15 @@ impl Place {
     }
 }
 
-/// How a command ended.
+/// Exit code and output of a command.
 #[derive(Debug)]
-struct Ended {
+struct CommandResult {
     code: i32,
     out: String,
     err: String,
 }
 
-impl From<Output> for Ended {
+impl From<Output> for CommandResult {
     fn from(output: Output) -> Self {
         let text = |bytes| String::from_utf8(bytes).unwrap();
         Self {
@@ -79,7 +79,7 @@ impl From<Output> for Ended {
     }
 }
 
-impl Ended {
+impl CommandResult {
     #[track_caller]
     fn done(self) -> String {
         assert_eq!(self.code, 0, "{self:?}");
@@ -89,7 +89,7 @@ impl Ended {
     #[track_caller]
     fn failed(self, code: i32) -> String {
         assert_eq!(self.code, code, "{self:?}");
-        assert!(!self.err.is_empty(), "a failure says why: {self:?}");
+        assert!(!self.err.is_empty(), "a failure prints a reason: {self:?}");
         self.err
     }
 }
@@ -101,7 +101,7 @@ fn generated_documents_are_what_the_program_prints() {
     let list: BTreeMap<String, String> = toml::from_str(&list).unwrap();
     for (path, command) in list {
         let arguments: Vec<&str> = command.split_whitespace().skip(1).collect();
-        let printed = Place::new("").run(&arguments);
+        let printed = WorkDir::new("").run(&arguments);
         assert_eq!(printed.code, 0, "{command}: {}", printed.err);
         let stored = std::fs::read_to_string(repository.join(&path)).unwrap();
         let stale = stored
@@ -115,43 +115,43 @@ fn generated_documents_are_what_the_program_prints() {
 
 #[test]
 fn a_good_configuration_is_told_so() {
-    let place = Place::new("[[host]]\nname = \"example.org\"\n");
-    let out = place.run(&["check-config", "rookery.toml"]).done();
+    let workdir = WorkDir::new("[[host]]\nname = \"example.org\"\n");
+    let out = workdir.run(&["check-config", "rookery.toml"]).done();
     assert_eq!(out, "rookery.toml: all is well\n");
 }
 
 #[test]
 fn a_bad_configuration_is_told_whole_with_exit_code_2() {
-    let place = Place::new("[listener.c2s]\nadress = []\n[log]\nlevel = 1\n");
-    let err = place.run(&["check-config", "rookery.toml"]).failed(2);
+    let workdir = WorkDir::new("[listener.c2s]\nadress = []\n[log]\nlevel = 1\n");
+    let err = workdir.run(&["check-config", "rookery.toml"]).failed(2);
     assert_eq!(
         err,
         "rookery: rookery.toml:2: listener.c2s.adress: unknown key; did you mean \"address\"?\n\
          rookery: rookery.toml:4: log.level: expected text in quotes, found the number 1\n"
     );
-    // The server does not start on it either.
-    assert_eq!(place.run(&["serve"]).failed(2), err);
-    assert_eq!(place.run(&[]).failed(2), err);
+    // The server also refuses to start with this configuration.
+    assert_eq!(workdir.run(&["serve"]).failed(2), err);
+    assert_eq!(workdir.run(&[]).failed(2), err);
 }
 
 #[test]
 fn certificates_are_part_of_the_check() {
-    let place = Place::new("[tls]\ncertificate = \"none.pem\"\nkey = \"none.key\"\n");
-    let err = place.run(&["check-config", "rookery.toml"]).failed(2);
+    let workdir = WorkDir::new("[tls]\ncertificate = \"none.pem\"\nkey = \"none.key\"\n");
+    let err = workdir.run(&["check-config", "rookery.toml"]).failed(2);
     assert!(err.contains("none.pem"), "{err}");
 }
 
 #[test]
 fn what_a_collector_of_traces_wants_to_see_is_part_of_the_check() {
-    let place = Place::new("[tracing]\nenabled = true\nheaders_file = \"none\"\n");
-    let err = place.run(&["check-config", "rookery.toml"]).failed(2);
+    let workdir = WorkDir::new("[tracing]\nenabled = true\nheaders_file = \"none\"\n");
+    let err = workdir.run(&["check-config", "rookery.toml"]).failed(2);
     assert!(err.contains("tracing.headers_file: none"), "{err}");
 }
 
 #[test]
 fn a_file_that_is_not_there_is_named() {
-    let place = Place::new("");
-    let err = place
+    let workdir = WorkDir::new("");
+    let err = workdir
         .run(&["--config", "nowhere.toml", "user", "list"])
         .failed(2);
     assert!(err.contains("nowhere.toml"), "{err}");
@@ -159,14 +159,14 @@ fn a_file_that_is_not_there_is_named() {
 
 #[test]
 fn a_wrong_command_line_ends_with_exit_code_2() {
-    let place = Place::new("");
-    let err = place.run(&["sreve"]).failed(2);
+    let workdir = WorkDir::new("");
+    let err = workdir.run(&["sreve"]).failed(2);
     assert!(err.contains("serve"), "{err}");
 }
 
 #[test]
 fn the_help_documents_the_exit_codes() {
-    let out = Place::new("").run(&["--help"]).done();
+    let out = WorkDir::new("").run(&["--help"]).done();
     for code in 0..=5 {
         assert!(out.contains(&format!("\n  {code}  ")), "{out}");
     }
@@ -174,28 +174,28 @@ fn the_help_documents_the_exit_codes() {
 
 #[test]
 fn the_version_says_what_the_program_is_made_from() {
-    let out = Place::new("").run(&["version"]).done();
+    let out = WorkDir::new("").run(&["version"]).done();
     let version = concat!("rookery ", env!("CARGO_PKG_VERSION"), " (revision ");
     assert!(out.starts_with(version) && out.contains("rustc"), "{out}");
 }
 
 #[test]
 fn the_example_is_a_configuration() {
-    let place = Place::new("");
-    let example = place.run(&["config", "example"]).done();
-    std::fs::write(place.path().join("example.toml"), example).unwrap();
-    place.run(&["check-config", "example.toml"]).done();
+    let workdir = WorkDir::new("");
+    let example = workdir.run(&["config", "example"]).done();
+    std::fs::write(workdir.path().join("example.toml"), example).unwrap();
+    workdir.run(&["check-config", "example.toml"]).done();
 }
 
 #[test]
 fn documents_are_printed_without_leaving_anything_behind() {
-    let place = Place::new("");
-    let standards = place.run(&["docs", "support"]).done();
+    let workdir = WorkDir::new("");
+    let standards = workdir.run(&["docs", "support"]).done();
     assert!(standards.contains("RFC 6120"), "{standards}");
-    assert!(place.run(&["docs", "doap"]).done().contains("SupportedXep"));
-    let metrics = place.run(&["metrics", "list", "--format", "json"]).done();
+    assert!(workdir.run(&["docs", "doap"]).done().contains("SupportedXep"));
+    let metrics = workdir.run(&["metrics", "list", "--format", "json"]).done();
     assert!(metrics.contains("\"name\": \"rookery_ready\""), "{metrics}");
-    let reference = place.run(&["metrics", "reference"]).done();
+    let reference = workdir.run(&["metrics", "reference"]).done();
     for line in metrics
         .lines()
         .filter_map(|line| line.trim().strip_prefix("\"name\": \""))
@@ -203,44 +203,44 @@ fn documents_are_printed_without_leaving_anything_behind() {
         let name = line.trim_end_matches("\",");
         assert!(reference.contains(&format!("| `{name}` |")), "{name}");
     }
-    let left = std::fs::read_dir(place.path()).unwrap().count();
+    let left = std::fs::read_dir(workdir.path()).unwrap().count();
     assert_eq!(left, 1, "only the configuration is there");
 }
 
 #[test]
 fn accounts_live_in_the_store_when_no_server_runs() {
-    let place = Place::with_cheap_passwords();
+    let workdir = WorkDir::with_fast_hashing();
     let add = ["user", "add", "alice@localhost", "--password", "one"];
-    assert_eq!(place.run(&add).done(), "alice@localhost created\n");
-    assert!(place.run(&add).failed(3).contains("exists already"));
-    place
+    assert_eq!(workdir.run(&add).done(), "alice@localhost created\n");
+    assert!(workdir.run(&add).failed(3).contains("exists already"));
+    workdir
         .run_with_input(&["user", "add", "bob@localhost"], "two\n")
         .done();
     assert_eq!(
-        place.run(&["user", "list"]).done(),
+        workdir.run(&["user", "list"]).done(),
         "alice@localhost\nbob@localhost\n"
     );
-    place.run(&["user", "exists", "bob@localhost"]).done();
-    place
+    workdir.run(&["user", "exists", "bob@localhost"]).done();
+    workdir
         .run(&["user", "password", "bob@localhost", "--password", "three"])
         .done();
-    place.run(&["user", "delete", "bob@localhost"]).done();
+    workdir.run(&["user", "delete", "bob@localhost"]).done();
     assert!(
-        place
+        workdir
             .run(&["user", "exists", "bob@localhost"])
             .failed(3)
             .contains("no account")
     );
     assert_eq!(
-        place.run(&["user", "list", "localhost"]).done(),
+        workdir.run(&["user", "list", "localhost"]).done(),
         "alice@localhost\n"
     );
 }
 
 #[test]
 fn what_can_be_no_account_is_refused_with_exit_code_3() {
-    let place = Place::with_cheap_passwords();
-    let add = |jid| place.run(&["user", "add", jid, "--password", "one"]);
+    let workdir = WorkDir::with_fast_hashing();
+    let add = |jid| workdir.run(&["user", "add", jid, "--password", "one"]);
     assert!(add("alice").failed(3).contains("no part before an @"));
     assert!(
         add("alice@elsewhere.example")
@@ -249,40 +249,40 @@ fn what_can_be_no_account_is_refused_with_exit_code_3() {
     );
     assert!(add("a b@localhost").failed(3).contains("address"));
     assert!(
-        place
+        workdir
             .run(&["user", "list", "elsewhere.example"])
             .failed(3)
             .contains("not served")
     );
     assert!(
-        place
+        workdir
             .run(&["user", "delete", "nobody@localhost"])
             .failed(3)
             .contains("no such")
     );
-    let err = place.run(&["user", "add", "alice@localhost"]).failed(2);
+    let err = workdir.run(&["user", "add", "alice@localhost"]).failed(2);
     assert!(err.contains("--password"), "{err}");
 }
 
 #[test]
 fn an_import_names_the_lines_that_it_refuses() {
-    let place = Place::with_cheap_passwords();
+    let workdir = WorkDir::with_fast_hashing();
     let lines = "# accounts\n\nalice@localhost one\nbob\ncarol@localhost\nbob@localhost  t w o\n\
                  alice@localhost again\n";
-    let ended = place.run_with_input(&["user", "import", "-"], lines);
+    let ended = workdir.run_with_input(&["user", "import", "-"], lines);
     assert_eq!(ended.out, "accounts made: 2; lines refused: 3\n");
     let err = ended.failed(5);
     for line in ["line 4: ", "line 5: ", "line 7: alice@localhost: "] {
         assert!(err.contains(line), "{err}");
     }
     assert_eq!(
-        place.run(&["user", "list"]).done(),
+        workdir.run(&["user", "list"]).done(),
         "alice@localhost\nbob@localhost\n"
     );
-    let all_refused = place.run_with_input(&["user", "import", "-"], "alice@localhost one\n");
+    let all_refused = workdir.run_with_input(&["user", "import", "-"], "alice@localhost one\n");
     all_refused.failed(3);
     assert!(
-        place
+        workdir
             .run(&["user", "import", "nowhere"])
             .failed(1)
             .contains("nowhere")
@@ -291,15 +291,15 @@ fn an_import_names_the_lines_that_it_refuses() {
 
 #[test]
 fn two_thousand_accounts_are_imported_in_one_go() {
-    let place = Place::with_cheap_passwords();
+    let workdir = WorkDir::with_fast_hashing();
     let mut lines = String::new();
     for number in 0..2000 {
         writeln!(lines, "user{number:04}@localhost secret-{number}").unwrap();
     }
-    std::fs::write(place.path().join("accounts"), lines).unwrap();
-    let out = place.run(&["user", "import", "accounts"]).done();
+    std::fs::write(workdir.path().join("accounts"), lines).unwrap();
+    let out = workdir.run(&["user", "import", "accounts"]).done();
     assert_eq!(out, "accounts made: 2000; lines refused: 0\n");
-    let list = place.run(&["user", "list"]).done();
+    let list = workdir.run(&["user", "list"]).done();
     assert_eq!(list.lines().count(), 2000);
     assert_eq!(list.lines().next_back(), Some("user1999@localhost"));
 }
@@ -308,8 +308,8 @@ fn two_thousand_accounts_are_imported_in_one_go() {
 fn an_address_that_is_taken_is_named_with_its_key() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
-    let place = Place::new(&format!("[listener.c2s]\naddress = [\"{address}\"]\n"));
-    let err = place.run(&["serve"]).failed(1);
+    let workdir = WorkDir::new(&format!("[listener.c2s]\naddress = [\"{address}\"]\n"));
+    let err = workdir.run(&["serve"]).failed(1);
     let expected = format!("rookery: listener.c2s.address: {address} is in use by another process");
     let Some(line) = err.lines().next_back() else {
         panic!("{err}")
@@ -319,23 +319,23 @@ fn an_address_that_is_taken_is_named_with_its_key() {
 
 #[test]
 fn a_data_directory_that_cannot_be_used_is_named() {
-    let place = Place::new("data_dir = \"rookery.toml/data\"\n");
-    let err = place.run(&["user", "list"]).failed(1);
+    let workdir = WorkDir::new("data_dir = \"rookery.toml/data\"\n");
+    let err = workdir.run(&["user", "list"]).failed(1);
     assert!(err.contains("data_dir: rookery.toml/data"), "{err}");
 }
 
 #[test]
 fn a_damaged_message_log_is_found_and_repaired() {
-    let place = Place::with_cheap_passwords();
-    let err = place.run(&["log", "check"]).failed(2);
+    let workdir = WorkDir::with_fast_hashing();
+    let err = workdir.run(&["log", "check"]).failed(2);
     assert!(err.contains("no message log in rookery-data"), "{err}");
-    assert!(!place.path().join("rookery-data").exists());
-    // That the log of an account is erased is a record of the log.
+    assert!(!workdir.path().join("rookery-data").exists());
+    // Erasing an account's log writes a record that the test can damage.
     let romeo = "romeo@localhost";
-    erase(&place.path().join("rookery-data/messages"), romeo);
-    place.run(&["log", "check"]).done();
+    erase(&workdir.path().join("rookery-data/messages"), romeo);
+    workdir.run(&["log", "check"]).done();
 
-    let file = place
+    let file = workdir
         .path()
         .join("rookery-data/messages/messages-0000000001.log");
     let mut bytes = std::fs::read(&file).unwrap();
@@ -345,16 +345,16 @@ fn a_damaged_message_log_is_found_and_repaired() {
     bytes[name.unwrap()] = b'x';
     std::fs::write(&file, bytes).unwrap();
 
-    let err = place.run(&["log", "check"]).failed(3);
+    let err = workdir.run(&["log", "check"]).failed(3);
     assert!(err.contains("rookery log repair"), "{err}");
-    let out = place.run(&["log", "repair"]).done();
+    let out = workdir.run(&["log", "repair"]).done();
     assert!(
         out.contains("messages-0000000001.log") && out.contains("from byte 16 on cannot be read"),
         "{out}"
     );
     assert!(file.with_extension("log.damaged").exists());
-    place.run(&["log", "check"]).done();
-    place
+    workdir.run(&["log", "check"]).done();
+    workdir
         .run(&["user", "add", romeo, "--password", "secret"])
         .done();
 }

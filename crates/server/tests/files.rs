@@ -1,4 +1,4 @@
-//! Files as people save them, and the way from a checkout to a server as the README has it.
+//! Tests with real-world input files, and of the README's quick start.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::ffi::OsStr;
@@ -11,10 +11,10 @@ use std::process::{Command, Output, Stdio};
 use rookery_testkit::{Client, Disk, Options, Server};
 use tempfile::TempDir;
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_rookery");
+const BINARY: &str = env!("CARGO_BIN_EXE_rookery");
 
-/// A working directory with a configuration whose passwords are cheap.
-fn place() -> TempDir {
+/// A working directory with a configuration for fast password hashing.
+fn workdir() -> TempDir {
     let directory = tempfile::tempdir().unwrap();
     let configuration = "[auth]\niterations = 4096\n";
     std::fs::write(directory.path().join("rookery.toml"), configuration).unwrap();
@@ -22,7 +22,7 @@ fn place() -> TempDir {
 }
 
 fn command(directory: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(PROGRAM);
+    let mut command = Command::new(BINARY);
     command.args(arguments).current_dir(directory);
     command
 }
@@ -36,7 +36,7 @@ fn with_input(mut command: Command, input: &[u8]) -> Output {
 }
 
 /// Exit code, standard output, standard error.
-fn said(output: Output) -> (i32, String, String) {
+fn outcome(output: Output) -> (i32, String, String) {
     let text = |bytes| String::from_utf8(bytes).unwrap();
     let code = output.status.code().unwrap();
     (code, text(output.stdout), text(output.stderr))
@@ -52,7 +52,7 @@ async fn a_table_as_excel_saves_it_makes_accounts_that_can_log_in() {
     let file = server.directory().join("accounts.txt");
     std::fs::write(&file, bytes).unwrap();
     let import = ["user", "import", file.to_str().unwrap()];
-    let (code, out, err) = said(server.command(&import).unwrap());
+    let (code, out, err) = outcome(server.command(&import).unwrap());
     assert_eq!(
         (code, out.as_str()),
         (0, "accounts made: 1; lines refused: 0\n"),
@@ -67,12 +67,12 @@ async fn a_table_as_excel_saves_it_makes_accounts_that_can_log_in() {
 
 #[test]
 fn what_is_refused_is_told_by_its_line_and_never_by_its_text() {
-    let place = place();
+    let workdir = workdir();
     let list = "hunter2 a@localhost\nhunter2@hunter2 a@localhost\na@localhost \"hunter2\"\n\
                 b@localhost,hunter2,hunter2\nc@localhost,\"hunter2\nhunter2\nhunter2@localhost/hunter2 x\n\
                 d@localhost hunter2\u{7}\nd e@localhost hunter2\n";
-    let import = command(place.path(), &["user", "import", "-"]);
-    let (code, out, err) = said(with_input(import, list.as_bytes()));
+    let import = command(workdir.path(), &["user", "import", "-"]);
+    let (code, out, err) = outcome(with_input(import, list.as_bytes()));
     assert_eq!(
         (code, out.as_str()),
         (3, "accounts made: 0; lines refused: 9\n"),
@@ -86,9 +86,9 @@ fn what_is_refused_is_told_by_its_line_and_never_by_its_text() {
 
 #[test]
 fn a_password_in_the_wrong_place_is_not_repeated() {
-    let place = place();
+    let workdir = workdir();
     let add = ["user", "add", "a@localhost", "hunter2"];
-    let (code, out, err) = said(command(place.path(), &add).output().unwrap());
+    let (code, out, err) = outcome(command(workdir.path(), &add).output().unwrap());
     assert_eq!((code, out.as_str()), (2, ""), "{err}");
     assert!(
         err.contains("--password") && !err.contains("hunter2"),
@@ -98,11 +98,11 @@ fn a_password_in_the_wrong_place_is_not_repeated() {
 
 #[test]
 fn a_file_in_another_encoding_is_refused_until_it_is_named() {
-    let place = place();
+    let workdir = workdir();
     let list = b"anna@localhost Gr\xfc\xdfe\r\n";
     let import = |more: &[&str]| {
         let arguments = [&["user", "import", "-"], more].concat();
-        said(with_input(command(place.path(), &arguments), list))
+        outcome(with_input(command(workdir.path(), &arguments), list))
     };
     let (code, _, err) = import(&[]);
     assert_eq!(code, 2, "{err}");
@@ -133,7 +133,7 @@ async fn an_import_stops_at_a_full_disk_and_goes_on_when_there_is_room() {
     .unwrap();
     let import = || {
         let import = ["user", "import", file.to_str().unwrap()];
-        said(server.command(&import).unwrap())
+        outcome(server.command(&import).unwrap())
     };
     disk.set_full(true).unwrap();
     let (code, out, err) = import();
@@ -152,46 +152,46 @@ async fn an_import_stops_at_a_full_disk_and_goes_on_when_there_is_room() {
 
 #[test]
 fn a_check_without_a_file_is_of_what_the_server_would_read() {
-    let place = place();
-    let check = || said(command(place.path(), &["check-config"]).output().unwrap());
+    let workdir = workdir();
+    let check = || outcome(command(workdir.path(), &["check-config"]).output().unwrap());
     assert_eq!(check().1, "rookery.toml: all is well\n");
-    std::fs::write(place.path().join("rookery.toml"), "[log]\nlevl = 1\n").unwrap();
+    std::fs::write(workdir.path().join("rookery.toml"), "[log]\nlevl = 1\n").unwrap();
     let (code, _, err) = check();
     assert_eq!(code, 2);
     assert!(err.contains("rookery.toml:2: log.levl"), "{err}");
-    std::fs::remove_file(place.path().join("rookery.toml")).unwrap();
+    std::fs::remove_file(workdir.path().join("rookery.toml")).unwrap();
     assert_eq!(check().0, 0);
-    let mut latin = command(place.path(), &["check-config"]);
+    let mut latin = command(workdir.path(), &["check-config"]);
     latin.env("ROOKERY_DATA_DIR", OsStr::from_bytes(b"gr\xfcn"));
-    let (code, _, err) = said(latin.output().unwrap());
+    let (code, _, err) = outcome(latin.output().unwrap());
     assert!(
         code == 2 && err.contains("ROOKERY_DATA_DIR: is not in UTF-8"),
         "{err}"
     );
-    let mut other = command(place.path(), &["check-config"]);
+    let mut other = command(workdir.path(), &["check-config"]);
     let other = other.env("ROOKERY_CONFIG", "other.toml").output().unwrap();
-    assert!(said(other).2.contains("other.toml"));
+    assert!(outcome(other).2.contains("other.toml"));
 }
 
 #[test]
 fn what_a_command_makes_belongs_to_whom_the_data_belongs() {
-    let place = place();
-    let data = place.path().join("data");
+    let workdir = workdir();
+    let data = workdir.path().join("data");
     std::fs::create_dir(&data).unwrap();
-    // Only root can give a directory away; anybody else's is his own.
+    // Only root can change the owner. For other users the directory stays their own.
     let is_given = chown(&data, Some(1234), Some(1234)).is_ok();
-    // Whoever it is has to get there.
+    // The data directory's owner needs access to its parent.
     std::fs::set_permissions(
-        place.path(),
+        workdir.path(),
         std::os::unix::fs::PermissionsExt::from_mode(0o755),
     )
     .unwrap();
     let mut add = command(
-        place.path(),
+        workdir.path(),
         &["user", "add", "a@localhost", "--password", "one"],
     );
     let added = add.env("ROOKERY_DATA_DIR", &data).output().unwrap();
-    assert_eq!(said(added).0, 0);
+    assert_eq!(outcome(added).0, 0);
     let owner = std::fs::metadata(&data).unwrap().uid();
     assert_eq!(owner == 1234, is_given);
     let files = std::fs::read_dir(&data).unwrap();
@@ -209,7 +209,7 @@ fn the_readme_leads_to_a_server() {
     let readme = include_str!("../../../README.md");
     let (_, run_it) = readme.split_once("## Run it").unwrap();
     let blocks: Vec<&str> = run_it.split("```").skip(1).step_by(2).collect();
-    // The first one builds the program, which is there.
+    // The first block builds the binary, which already exists.
     let [_, configuration, commands, ..] = blocks[..] else {
         panic!("{run_it}")
     };
@@ -217,14 +217,14 @@ fn the_readme_leads_to_a_server() {
     let (commands, _) = commands.split_once("rookery serve").unwrap();
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("rookery.toml"), configuration).unwrap();
-    let program = Path::new(PROGRAM).parent().unwrap().display().to_string();
+    let program = Path::new(BINARY).parent().unwrap().display().to_string();
     let path = std::env::var_os("PATH").unwrap();
     let mut shell = Command::new("sh");
     shell
         .args(["-e", "-c", commands])
         .current_dir(directory.path());
     shell.env("PATH", format!("{program}:{}", path.display()));
-    let (code, out, err) = said(with_input(shell, b"secret\n"));
+    let (code, out, err) = outcome(with_input(shell, b"secret\n"));
     assert_eq!(code, 0, "{err}");
     assert_eq!(
         out,

@@ -1,4 +1,4 @@
-//! What `/metrics` of a running server says, and whether it says it by the rules of Prometheus.
+//! Tests of a running server's `/metrics`: its values, and its conformance to Prometheus conventions.
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,11 +6,11 @@ use std::path::Path;
 
 use rookery_testkit::{Client, Cluster, Options, Server};
 
-/// More series than this are too many for one node.
-const BUDGET: usize = 8_000;
+/// Limit on the number of series per node.
+const MAX_SERIES: usize = 8_000;
 
-/// What is told after two clients talked.
-const AFTERWARDS: [(&str, f64); 20] = [
+/// Expected values after two clients have exchanged messages.
+const EXPECTED_VALUES: [(&str, f64); 20] = [
     ("sessions{host=\"localhost\",state=\"active\"}", 2.0),
     ("users_online{host=\"localhost\"}", 2.0),
     ("sessions_by_security", 2.0),
@@ -90,14 +90,14 @@ async fn the_metrics_tell_what_two_clients_have_done() {
         let message = format!("<message to='{to}' type='chat'>{body}</message>");
         alice.send(message).await.unwrap();
     }
-    // The first cannot be read; the second can, and its recipient is not served.
+    // The first recipient is malformed. The second is valid, but its domain is not served.
     alice.send("<message to='@'/>").await.unwrap();
     let abroad = "<message to='romeo@elsewhere.example' type='chat'/>";
     alice.send(abroad).await.unwrap();
     wait(&mut alice, "p2").await;
     while bob.element().await.unwrap().name() != "message" {}
 
-    for (series, value) in AFTERWARDS {
+    for (series, value) in EXPECTED_VALUES {
         let series = format!("rookery_{series}");
         server.until_metric(&series, value).await.unwrap();
     }
@@ -137,22 +137,22 @@ async fn a_login_that_its_client_gives_up_is_counted() {
     server.until_metric(late, 1.0).await.unwrap();
 }
 
-/// A family as it is exposed.
+/// A metric family parsed from `/metrics`.
 #[derive(Default)]
-struct Exposed {
+struct ExposedFamily {
     kind: String,
     help: String,
     series: BTreeSet<String>,
 }
 
-/// Reads the text format, and fails on what `promtool check metrics` complains of.
-fn checked(text: &str) -> BTreeMap<String, Exposed> {
-    let mut families: BTreeMap<String, Exposed> = BTreeMap::new();
+/// Parses the text format, and panics on the problems that `promtool check metrics` reports.
+fn checked(text: &str) -> BTreeMap<String, ExposedFamily> {
+    let mut families: BTreeMap<String, ExposedFamily> = BTreeMap::new();
     for line in text.lines() {
         if let Some(help) = line.strip_prefix("# HELP ") {
             let (name, help) = help.split_once(' ').unwrap();
             let family = families.entry(name.to_owned()).or_default();
-            assert!(family.help.is_empty(), "{name} is explained twice");
+            assert!(family.help.is_empty(), "{name} has two HELP lines");
             help.clone_into(&mut family.help);
         } else if let Some(kind) = line.strip_prefix("# TYPE ") {
             let (name, kind) = kind.split_once(' ').unwrap();
@@ -181,8 +181,8 @@ fn checked(text: &str) -> BTreeMap<String, Exposed> {
     families
 }
 
-fn check(name: &str, family: &Exposed) {
-    let Exposed { kind, help, series } = family;
+fn check(name: &str, family: &ExposedFamily) {
+    let ExposedFamily { kind, help, series } = family;
     assert!(!help.is_empty() && !series.is_empty(), "{name} is empty");
     assert_eq!(
         kind == "counter",
@@ -203,7 +203,7 @@ fn check(name: &str, family: &Exposed) {
         ("kilobytes", "bytes"),
         ("percent", "ratio"),
     ] {
-        assert!(!name.contains(unit), "{name}: {base} are the unit");
+        assert!(!name.contains(unit), "{name}: the unit must be {base}");
     }
     if kind == "histogram" {
         let units = ["_seconds", "_bytes", "_recipients"];
@@ -217,14 +217,14 @@ fn check(name: &str, family: &Exposed) {
     }
 }
 
-/// What a server exposes, which may not be too much.
-async fn exposed(server: &Server) -> BTreeMap<String, Exposed> {
+/// Scrapes a server's metrics, and checks the number of series against the limit.
+async fn exposed(server: &Server) -> BTreeMap<String, ExposedFamily> {
     let (_, text) = server.get("/metrics").await.unwrap();
     let families = checked(&text);
     let series: usize = families.values().map(|family| family.series.len()).sum();
-    let said = format!("rookery_metrics_series {series}\n");
-    assert!(text.contains(&said), "{series} are not what is said");
-    assert!(series < BUDGET, "{series} series are too many");
+    let gauge_line = format!("rookery_metrics_series {series}\n");
+    assert!(text.contains(&gauge_line), "the series gauge is not {series}");
+    assert!(series < MAX_SERIES, "{series} series are too many");
     families
 }
 
@@ -295,7 +295,7 @@ fn what_operators_are_told_to_watch_exists() {
         std::fs::read_to_string(pages.join(name)).unwrap()
     };
     let is_part = |byte: char| byte.is_ascii_alphanumeric() || byte == '_';
-    // Another test compares it with what is exposed.
+    // Another test compares the reference with the exposed metrics.
     let reference = page("metrics.md");
     let known: BTreeSet<&str> = reference.split(|byte| !is_part(byte)).collect();
     for name in ["running.md", "cluster.md", "redis.md", "components.md"] {

@@ -1,4 +1,4 @@
-//! What operators do with a cluster of real servers: by command, and by HTTP.
+//! Tests of cluster administration against real servers.
 #![expect(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use rookery_testkit::{Cluster, Options, Server};
 
-/// What a command printed, by its exit code.
-fn ran(server: &Server, arguments: &[&str]) -> (i32, String) {
+/// Runs a command and returns its exit code and combined output.
+fn run(server: &Server, arguments: &[&str]) -> (i32, String) {
     let Output {
         status,
         stdout,
@@ -23,23 +23,23 @@ fn ran(server: &Server, arguments: &[&str]) -> (i32, String) {
 
 #[track_caller]
 fn done(server: &Server, arguments: &[&str]) -> String {
-    let (code, text) = ran(server, arguments);
+    let (code, text) = run(server, arguments);
     assert_eq!(code, 0, "{arguments:?}: {text}");
     text
 }
 
 #[track_caller]
 fn refused(server: &Server, arguments: &[&str]) -> String {
-    let (code, text) = ran(server, arguments);
+    let (code, text) = run(server, arguments);
     assert_eq!(code, 3, "{arguments:?}: {text}");
     text
 }
 
-/// Tries a command until it succeeds: that all nodes vote takes a moment.
+/// Retries a command until it succeeds, because nodes take a moment to become voters.
 async fn until_done(server: &Server, arguments: &[&str]) -> String {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
-        let (code, text) = ran(server, arguments);
+        let (code, text) = run(server, arguments);
         if code == 0 {
             return text;
         }
@@ -48,8 +48,8 @@ async fn until_done(server: &Server, arguments: &[&str]) -> String {
     }
 }
 
-/// The numbers of the nodes, in the order in which they joined.
-fn numbers(server: &Server) -> Vec<String> {
+/// The node ids, in the order in which the nodes joined.
+fn node_ids(server: &Server) -> Vec<String> {
     let list = done(server, &["node", "list"]);
     let lines = list.lines().skip(1);
     lines
@@ -72,7 +72,7 @@ async fn operators_see_the_cluster_and_change_who_leads_and_who_serves() {
         return;
     };
     until_done(third, &["cluster", "check"]).await;
-    let ids = numbers(second);
+    let ids = node_ids(second);
     let status = done(second, &["cluster", "status"]);
     assert!(
         status.contains("all is well") && status.contains("1 may be lost"),
@@ -103,29 +103,29 @@ async fn operators_see_the_cluster_and_change_who_leads_and_who_serves() {
 async fn a_lost_node_is_taken_out_and_the_majority_is_never_given_away() {
     let mut cluster = Cluster::start(3, options()).await.unwrap();
     until_done(&cluster.nodes[0], &["cluster", "check"]).await;
-    let ids = numbers(&cluster.nodes[0]);
+    let ids = node_ids(&cluster.nodes[0]);
     cluster.nodes[2].kill().unwrap();
     let first = &cluster.nodes[0];
     let problem = refused(first, &["cluster", "check"]);
     assert!(problem.contains("one more stops the cluster"), "{problem}");
-    let words = refused(first, &["node", "decommission", &ids[1], "--yes"]);
-    assert!(words.contains("would lose its quorum"), "{words}");
-    let words = done(first, &["node", "decommission", &ids[2], "--yes"]);
-    assert!(words.contains("none of them may be lost"), "{words}");
-    assert_eq!(numbers(first), ids[..2]);
+    let message = refused(first, &["node", "decommission", &ids[1], "--yes"]);
+    assert!(message.contains("would lose its quorum"), "{message}");
+    let message = done(first, &["node", "decommission", &ids[2], "--yes"]);
+    assert!(message.contains("none of them may be lost"), "{message}");
+    assert_eq!(node_ids(first), ids[..2]);
 
-    // Of two nodes one votes, and may go as well: the other one votes then.
+    // A two-node cluster has one voter. It can be decommissioned too, and the other node becomes the voter.
     let voter = until_one_votes(first).await;
     let rest = usize::from(voter == ids[0]);
-    let words = done(first, &["node", "decommission", &voter, "--yes"]);
-    assert!(words.contains("voters left: 1"), "{words}");
+    let message = done(first, &["node", "decommission", &voter, "--yes"]);
+    assert!(message.contains("voters left: 1"), "{message}");
     let rest = &cluster.nodes[rest];
     assert_ne!(until_one_votes(rest).await, voter);
-    assert_eq!(numbers(rest).len(), 1);
+    assert_eq!(node_ids(rest).len(), 1);
 }
 
-/// Which node votes, once only one does.
-#[expect(clippy::indexing_slicing, reason = "what is missing is null")]
+/// Waits until there is only one voter, and returns its id.
+#[expect(clippy::indexing_slicing, reason = "a missing JSON key yields null")]
 async fn until_one_votes(server: &Server) -> String {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {
@@ -144,11 +144,11 @@ async fn until_one_votes(server: &Server) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_alone_says_so() {
     let server = Server::start(Options::default()).await.unwrap();
-    let words = refused(&server, &["cluster", "status"]);
-    assert!(words.contains("this server is standalone"), "{words}");
+    let message = refused(&server, &["cluster", "status"]);
+    assert!(message.contains("this server is standalone"), "{message}");
     let mut server = server;
     server.terminate().await.unwrap();
-    let (code, words) = ran(&server, &["node", "list"]);
-    assert_eq!(code, 4, "{words}");
-    assert!(words.contains("no server answers"), "{words}");
+    let (code, message) = run(&server, &["node", "list"]);
+    assert_eq!(code, 4, "{message}");
+    assert!(message.contains("no server answers"), "{message}");
 }

@@ -1,4 +1,4 @@
-//! A server that keeps everything in Redis.
+//! Tests of a server that uses the Redis store.
 
 use rookery_testkit::{Options, Redis, Server};
 
@@ -17,7 +17,7 @@ async fn accounts_and_messages_are_in_redis_when_the_server_comes_back() {
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let message = "<message to='bob@localhost' type='chat'><body>still here</body></message>";
     alice.send(message).await.unwrap();
-    // The server answers in order: once the answer is here, the message has been taken.
+    // The server processes stanzas in order, so the ping reply shows that it has accepted the message.
     let ping = "<iq type='get' id='p' to='localhost'><ping xmlns='urn:xmpp:ping'/></iq>";
     alice.send(ping).await.unwrap();
     while alice.element().await.unwrap().attribute("id") != Some("p") {}

@@ -1,4 +1,4 @@
-//! `rookery room` beside a running server.
+//! Tests of `rookery room` against a running server.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use rookery_testkit::{Options, Server};
@@ -6,7 +6,7 @@ use tokio::task::JoinSet;
 
 const TEAM: &str = "team@conference.localhost";
 
-/// What a command prints, and whether it did what it should.
+/// Runs `rookery room` and returns whether it succeeded, and its output.
 fn room(server: &Server, arguments: &[&str]) -> (bool, String) {
     let output = server.command(&[&["room"], arguments].concat()).unwrap();
     let text = [output.stdout, output.stderr].concat();

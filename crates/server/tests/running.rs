@@ -1,4 +1,4 @@
-//! The command `rookery` beside a running server, and the running server beside its operator.
+//! Tests of a running server: admin commands, signals, probes and the first start.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::io::{BufRead, BufReader};
@@ -9,12 +9,12 @@ use std::time::Duration;
 use rookery_testkit::{Options, Server};
 use tokio::time::Instant;
 
-const CHEAP: &str = "\n[auth]\niterations = 4096\n";
+const FAST_HASHING: &str = "\n[auth]\niterations = 4096\n";
 
 async fn server(accounts: &[&str]) -> Server {
     let accounts = accounts.iter().map(|&account| account.to_owned()).collect();
     let options = Options {
-        extra: CHEAP.to_owned(),
+        extra: FAST_HASHING.to_owned(),
         accounts,
         ..Options::default()
     };
@@ -61,7 +61,7 @@ async fn an_account_made_while_the_server_runs_can_log_in() {
     assert_eq!(
         server.metric(metric).await.unwrap(),
         Some(1.0),
-        "the server did it"
+        "the running server handled the request"
     );
 }
 
@@ -110,10 +110,10 @@ async fn the_end_is_told_to_clients_and_nothing_is_left_s4_9_3_18() {
     server.log_in("alice", "phone").await.unwrap();
 }
 
-/// A server that lets clients in for so many seconds after the signal. The test kit asks whether it is ready.
-async fn watched(grace: &str) -> Server {
+/// A server with a shutdown grace period of `grace` seconds. The test kit polls its readiness.
+async fn with_grace_period(grace: &str) -> Server {
     let options = Options {
-        extra: CHEAP.to_owned(),
+        extra: FAST_HASHING.to_owned(),
         accounts: vec!["alice".to_owned()],
         environment: vec![(
             "ROOKERY_SHUTDOWN_GRACE_SECONDS".to_owned(),
@@ -126,7 +126,7 @@ async fn watched(grace: &str) -> Server {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_about_to_end_is_not_ready_and_lets_clients_in_for_a_while() {
-    let mut server = watched("300").await;
+    let mut server = with_grace_period("300").await;
     server.signal("TERM").unwrap();
     while server.get("/readyz").await.unwrap().0 == 200 {}
     server.log_in("alice", "phone").await.unwrap();
@@ -137,7 +137,7 @@ async fn a_server_that_is_about_to_end_is_not_ready_and_lets_clients_in_for_a_wh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_lets_clients_in_for_a_while_ends_after_it() {
-    let mut server = watched("1").await;
+    let mut server = with_grace_period("1").await;
     let start = Instant::now();
     let status = server.terminate().await.unwrap();
     assert_eq!(status.code(), Some(0), "{}", server.log());
@@ -153,7 +153,7 @@ async fn what_was_sent_before_the_end_is_there_after_it() {
             format!("<message to='bob@localhost' type='chat'><body>{number}</body></message>");
         alice.send(body).await.unwrap();
     }
-    // The server answers in order: once the answer is here, every message has been taken.
+    // The server processes stanzas in order, so the ping reply shows that it has accepted every message.
     let ping = "<iq type='get' id='p' to='localhost'><ping xmlns='urn:xmpp:ping'/></iq>";
     alice.send(ping).await.unwrap();
     while alice.element().await.unwrap().attribute("id") != Some("p") {}
@@ -178,7 +178,7 @@ async fn what_was_sent_before_the_end_is_there_after_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_signal_ends_at_once() {
     let mut server = server(&["alice"]).await;
-    // It does not close its side, so the server waits for it.
+    // The client does not close its stream, so the server waits for it.
     let _alice = server.log_in("alice", "phone").await.unwrap();
     server.signal("TERM").unwrap();
     while !server.log().contains("shutting down; a second signal") {
@@ -253,14 +253,14 @@ async fn a_store_whose_server_does_not_answer_is_named() {
     assert!(err.contains("admin.sock"), "{err}");
 }
 
-/// A server that nobody has configured, in an empty directory, on free ports.
-struct Newcomer {
+/// A server without a configuration file, in an empty directory, on free ports.
+struct UnconfiguredServer {
     directory: tempfile::TempDir,
     child: Child,
-    said: Vec<String>,
+    printed: Vec<String>,
 }
 
-impl Newcomer {
+impl UnconfiguredServer {
     fn start() -> Self {
         Self::start_in(tempfile::tempdir().unwrap())
     }
@@ -278,17 +278,17 @@ impl Newcomer {
             .spawn()
             .unwrap();
         let lines = BufReader::new(child.stdout.take().unwrap()).lines();
-        let mut said = Vec::new();
+        let mut printed = Vec::new();
         for line in lines {
-            said.push(line.unwrap());
-            if said.last().unwrap().starts_with("Ctrl-C") {
+            printed.push(line.unwrap());
+            if printed.last().unwrap().starts_with("Ctrl-C") {
                 break;
             }
         }
         Self {
             directory,
             child,
-            said,
+            printed,
         }
     }
 
@@ -308,8 +308,8 @@ impl Newcomer {
 
 #[test]
 fn a_newcomer_is_told_how_to_connect_and_keeps_the_accounts() {
-    let first = Newcomer::start();
-    let text = first.said.join("\n");
+    let first = UnconfiguredServer::start();
+    let text = first.printed.join("\n");
     let data = first.directory.path().join("rookery-data");
     let file = data.join("development-accounts.txt");
     assert_eq!(
@@ -336,9 +336,9 @@ fn a_newcomer_is_told_how_to_connect_and_keeps_the_accounts() {
         "the ports are those that are listened on: {text}"
     );
 
-    let again = Newcomer::start_in(first.end());
+    let again = UnconfiguredServer::start_in(first.end());
     assert!(
-        again.said.join("\n").contains(accounts[0].1),
+        again.printed.join("\n").contains(accounts[0].1),
         "the same passwords"
     );
     again.end();

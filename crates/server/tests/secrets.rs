@@ -1,4 +1,4 @@
-//! Nothing that the program prints shows a secret, however wrongly the secret was written down.
+//! Tests that no output of the binary contains a secret, even if the secret is malformed or misplaced.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::process::{Command, Stdio};
@@ -7,36 +7,36 @@ use std::time::Duration;
 use rookery_testkit::{Authority, Issued, Options, Server};
 use tempfile::TempDir;
 
-/// Stands for every secret, and for any part of one.
-const MARK: &str = "M4rk3dS3cr3t";
-/// The same for secrets that are only digits.
-const NUMBER: &str = "7357000042";
+/// Marker that stands for any secret or part of a secret.
+const SECRET: &str = "M4rk3dS3cr3t";
+/// Marker for numeric secrets.
+const NUMERIC_SECRET: &str = "7357000042";
 
-/// A folder with a good certificate, and files with secrets in them.
-struct Place {
+/// A directory with a valid certificate, and files that contain secrets.
+struct SecretsDir {
     folder: TempDir,
     issued: Issued,
 }
 
-// === impl Place ===
+// === impl SecretsDir ===
 
-impl Place {
+impl SecretsDir {
     fn new() -> Self {
         let issued = Authority::new("Test").unwrap().issue("localhost").unwrap();
-        let place = Self {
+        let workdir = Self {
             folder: tempfile::tempdir().unwrap(),
             issued,
         };
-        place.write("good.pem", &place.issued.certificate);
-        place.write("good.key", &place.issued.key);
-        place
+        workdir.write("good.pem", &workdir.issued.certificate);
+        workdir.write("good.key", &workdir.issued.key);
+        workdir
     }
 
     fn write(&self, name: &str, text: &str) {
         std::fs::write(self.folder.path().join(name), text).unwrap();
     }
 
-    /// Everything that a command prints there, and whether it succeeds.
+    /// Runs a command in the directory and returns whether it succeeded, and its output.
     fn run(&self, arguments: &[&str], variables: &[(&str, &str)]) -> (bool, String) {
         let output = Command::new(env!("CARGO_BIN_EXE_rookery"))
             .args(arguments)
@@ -45,62 +45,62 @@ impl Place {
             .stdin(Stdio::null())
             .output()
             .unwrap();
-        let said = [output.stdout, output.stderr].concat();
-        (output.status.success(), String::from_utf8(said).unwrap())
+        let printed = [output.stdout, output.stderr].concat();
+        (output.status.success(), String::from_utf8(printed).unwrap())
     }
 
-    /// Has a configuration checked, and a server started with it, which both have to refuse.
+    /// Asserts that `check-config` and `serve` both reject the configuration without printing a secret.
     #[track_caller]
     fn refuses(&self, configuration: &str, variables: &[(&str, &str)]) {
         self.write("rookery.toml", configuration);
         for command in ["check-config", "serve"] {
-            let (succeeds, said) = self.run(&[command], variables);
+            let (succeeds, printed) = self.run(&[command], variables);
             let about = format!("{configuration}\n{variables:?}");
-            assert!(!succeeds && !said.is_empty(), "{about}\nis accepted");
-            silent(&said, &about);
+            assert!(!succeeds && !printed.is_empty(), "{about}\nis accepted");
+            assert_no_secret(&printed, &about);
         }
     }
 }
 
 #[track_caller]
-fn silent(said: &str, about: &str) {
-    assert!(!shows(said), "{about}\nmakes it say\n{said}");
+fn assert_no_secret(printed: &str, about: &str) {
+    assert!(!contains_secret(printed), "{about}\nleaks a secret in\n{printed}");
 }
 
-/// Whether a text has a mark in it: as it was, or as a list of its bytes.
-fn shows(text: &str) -> bool {
-    let bytes: Vec<String> = MARK.bytes().map(|byte| byte.to_string()).collect();
-    text.contains(MARK) || text.contains(NUMBER) || text.contains(&bytes.join(", "))
+/// Whether a text contains a marker, literally or as a list of bytes.
+fn contains_secret(text: &str) -> bool {
+    let bytes: Vec<String> = SECRET.bytes().map(|byte| byte.to_string()).collect();
+    text.contains(SECRET) || text.contains(NUMERIC_SECRET) || text.contains(&bytes.join(", "))
 }
 
-/// The ways in which a value is written wrongly that should be a text in quotes.
-fn misspelled(key: &str) -> Vec<String> {
+/// Malformed TOML lines for a key whose value should be a quoted string.
+fn malformed_lines(key: &str) -> Vec<String> {
     let wrong = |rest: &str| format!("{key}{rest}");
     vec![
-        wrong(&format!(" = {MARK}")),
-        wrong(&format!(" = {NUMBER}")),
-        wrong(&format!(" = -{NUMBER}.5")),
-        wrong(&format!(" = \"{MARK}")),
-        wrong(&format!(" = {MARK}\"")),
-        wrong(&format!(" = \"a\"{MARK}\"")),
-        wrong(&format!(" = \"\\{MARK}\"")),
-        wrong(&format!(" = \"a\nb{MARK}\"")),
-        wrong(&format!(" = '{MARK}")),
-        wrong(&format!(" = [\"{MARK}\", 1]")),
-        wrong(&format!(" = [[\"{MARK}\"]]")),
-        wrong(&format!(" = {{ a = \"{MARK}\" }}")),
-        wrong(&format!(" \"{MARK}\"")),
-        wrong(&format!(": {MARK}")),
-        wrong(&format!("x = \"{MARK}\"")),
-        wrong(&format!("\n{MARK}")),
-        wrong(&format!(" = \"long enough\"\n{key} = \"{MARK}\"")),
-        wrong(&format!(" = \"\"\"{MARK}\"\"\"\"\"\"\"")),
+        wrong(&format!(" = {SECRET}")),
+        wrong(&format!(" = {NUMERIC_SECRET}")),
+        wrong(&format!(" = -{NUMERIC_SECRET}.5")),
+        wrong(&format!(" = \"{SECRET}")),
+        wrong(&format!(" = {SECRET}\"")),
+        wrong(&format!(" = \"a\"{SECRET}\"")),
+        wrong(&format!(" = \"\\{SECRET}\"")),
+        wrong(&format!(" = \"a\nb{SECRET}\"")),
+        wrong(&format!(" = '{SECRET}")),
+        wrong(&format!(" = [\"{SECRET}\", 1]")),
+        wrong(&format!(" = [[\"{SECRET}\"]]")),
+        wrong(&format!(" = {{ a = \"{SECRET}\" }}")),
+        wrong(&format!(" \"{SECRET}\"")),
+        wrong(&format!(": {SECRET}")),
+        wrong(&format!("x = \"{SECRET}\"")),
+        wrong(&format!("\n{SECRET}")),
+        wrong(&format!(" = \"long enough\"\n{key} = \"{SECRET}\"")),
+        wrong(&format!(" = \"\"\"{SECRET}\"\"\"\"\"\"\"")),
     ]
 }
 
 #[test]
 fn a_secret_in_the_configuration_is_not_shown_however_it_is_written() {
-    let place = Place::new();
+    let workdir = SecretsDir::new();
     let component = "[[component]]\nname = \"irc.localhost\"\n";
     let token = "[[admin.token]]\nname = \"ops\"\n";
     let redis = "[store.redis]\n";
@@ -109,41 +109,41 @@ fn a_secret_in_the_configuration_is_not_shown_however_it_is_written() {
         (token, "sha256"),
         (redis, "password"),
     ] {
-        for line in misspelled(key) {
-            place.refuses(&format!("{table}{line}\n"), &[]);
+        for line in malformed_lines(key) {
+            workdir.refuses(&format!("{table}{line}\n"), &[]);
         }
     }
-    place.refuses(
-        &format!("{component}secret = \"{MARK}\"\nsecret_file = \"x\""),
+    workdir.refuses(
+        &format!("{component}secret = \"{SECRET}\"\nsecret_file = \"x\""),
         &[],
     );
-    place.refuses(&format!("{token}sha256 = \"{MARK}\""), &[]);
+    workdir.refuses(&format!("{token}sha256 = \"{SECRET}\""), &[]);
 }
 
 #[test]
 fn a_password_in_an_address_of_redis_is_not_shown() {
-    let place = Place::new();
+    let workdir = SecretsDir::new();
     for url in [
-        format!("redis://user:{MARK}@127.0.0.1"),
-        format!("redis://:{MARK}@127.0.0.1:6379/0"),
-        format!("redis+tls://user:{MARK}@127.0.0.1"),
-        format!("user:{MARK}@127.0.0.1"),
-        format!("{MARK}@127.0.0.1:port"),
-        format!("redis://127.0.0.1?password={MARK}"),
+        format!("redis://user:{SECRET}@127.0.0.1"),
+        format!("redis://:{SECRET}@127.0.0.1:6379/0"),
+        format!("redis+tls://user:{SECRET}@127.0.0.1"),
+        format!("user:{SECRET}@127.0.0.1"),
+        format!("{SECRET}@127.0.0.1:port"),
+        format!("redis://127.0.0.1?password={SECRET}"),
     ] {
         let list = format!("[store]\nkind = \"redis\"\n[store.redis]\nurls = [\"{url}\"]\n");
-        place.refuses(&list, &[]);
+        workdir.refuses(&list, &[]);
         let variables = [("ROOKERY_STORE_REDIS_URLS", url.as_str())];
-        place.refuses("", &variables);
+        workdir.refuses("", &variables);
     }
-    let url = format!("redis://user:{MARK}@127.0.0.1");
-    place.refuses(&format!("[store.redis]\nurls = \"{url}\"\n"), &[]);
-    place.refuses("", &[("ROOKERY_STORE_KIND", &url)]);
+    let url = format!("redis://user:{SECRET}@127.0.0.1");
+    workdir.refuses(&format!("[store.redis]\nurls = \"{url}\"\n"), &[]);
+    workdir.refuses("", &[("ROOKERY_STORE_KIND", &url)]);
 }
 
 #[test]
 fn a_secret_in_the_environment_is_not_shown() {
-    let place = Place::new();
+    let workdir = SecretsDir::new();
     for name in [
         "ROOKERY_COMPONENT_SECRET",
         "ROOKERY_STORE_REDIS_PASSWORD",
@@ -151,11 +151,11 @@ fn a_secret_in_the_environment_is_not_shown() {
         "ROOKERY_TLS_KEY_PASSWORD",
         "ROOKERY_AUTH",
     ] {
-        place.refuses("", &[(name, MARK)]);
+        workdir.refuses("", &[(name, SECRET)]);
     }
 }
 
-/// What becomes of files on their way. `crates/tls` tries many more forms.
+/// Typical corruptions of a PEM file. `crates/tls` tests many more.
 fn broken(secret: &str) -> [String; 5] {
     [
         secret.to_owned(),
@@ -168,8 +168,8 @@ fn broken(secret: &str) -> [String; 5] {
 
 #[test]
 fn a_file_with_a_secret_is_not_shown_wherever_it_is_named() {
-    let place = Place::new();
-    let key = format!("-----BEGIN PRIVATE KEY-----\n{MARK}\n{MARK}\n-----END PRIVATE KEY-----\n");
+    let workdir = SecretsDir::new();
+    let key = format!("-----BEGIN PRIVATE KEY-----\n{SECRET}\n{SECRET}\n-----END PRIVATE KEY-----\n");
     let redis = "[store]\nkind = \"redis\"\n[store.redis]\nurls = [\"rediss://127.0.0.1:1\"]\n";
     let cluster = format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{redis}[cluster.tls]\n");
     let tls = "certificate = \"CERTIFICATE\"\nkey = \"KEY\"\n";
@@ -182,53 +182,53 @@ fn a_file_with_a_secret_is_not_shown_wherever_it_is_named() {
         format!("[tls]\n{tls}client_ca = \"good.pem\"\nclient_crl = \"bad\"\n"),
     ];
     for broken in broken(&key) {
-        place.write("bad", &broken);
+        workdir.write("bad", &broken);
         for table in &tables {
             for (certificate, key) in [("good.pem", "bad"), ("bad", "good.key")] {
                 let table = table.replace("CERTIFICATE", certificate);
-                place.refuses(&table.replace("KEY", key), &[]);
+                workdir.refuses(&table.replace("KEY", key), &[]);
             }
         }
-        place.refuses(
+        workdir.refuses(
             "[[component]]\nname = \"a.b\"\nsecret_file = \"bad/x\"\n",
             &[],
         );
     }
-    place.write("rookery.toml", "");
-    silent(&place.run(&["user", "import", "bad"], &[]).1, "import");
+    workdir.write("rookery.toml", "");
+    assert_no_secret(&workdir.run(&["user", "import", "bad"], &[]).1, "import");
 }
 
 #[test]
 fn passwords_of_accounts_are_not_shown() {
-    let place = Place::new();
-    place.write("rookery.toml", "[auth]\niterations = 4096\n");
+    let workdir = SecretsDir::new();
+    workdir.write("rookery.toml", "[auth]\niterations = 4096\n");
     for line in [
-        format!("alice@localhost,{MARK}"),
-        format!("alice@localhost;{MARK} x"),
-        format!("alice@localhost:{MARK} x"),
-        format!("\"alice@localhost\",\"{MARK} x\""),
-        format!("{MARK} alice@localhost"),
-        MARK.to_owned(),
-        format!("alice {MARK}"),
-        format!("alice@elsewhere.example {MARK}"),
-        format!("alice@localhost {MARK}\nalice@localhost {MARK}"),
+        format!("alice@localhost,{SECRET}"),
+        format!("alice@localhost;{SECRET} x"),
+        format!("alice@localhost:{SECRET} x"),
+        format!("\"alice@localhost\",\"{SECRET} x\""),
+        format!("{SECRET} alice@localhost"),
+        SECRET.to_owned(),
+        format!("alice {SECRET}"),
+        format!("alice@elsewhere.example {SECRET}"),
+        format!("alice@localhost {SECRET}\nalice@localhost {SECRET}"),
     ] {
-        place.write("accounts", &line);
-        silent(&place.run(&["user", "import", "accounts"], &[]).1, &line);
+        workdir.write("accounts", &line);
+        assert_no_secret(&workdir.run(&["user", "import", "accounts"], &[]).1, &line);
     }
     for arguments in [
-        ["user", "add", "alice", "--password", MARK],
-        ["user", "add", "bob@localhost", "--pasword", MARK],
-        ["user", "password", "nobody@localhost", "--password", MARK],
+        ["user", "add", "alice", "--password", SECRET],
+        ["user", "add", "bob@localhost", "--pasword", SECRET],
+        ["user", "password", "nobody@localhost", "--password", SECRET],
     ] {
-        silent(&place.run(&arguments, &[]).1, &arguments.join(" "));
+        assert_no_secret(&workdir.run(&arguments, &[]).1, &arguments.join(" "));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reload_does_not_log_what_it_cannot_read() {
-    let place = Place::new();
-    let path = |name| place.folder.path().join(name).display().to_string();
+    let workdir = SecretsDir::new();
+    let path = |name| workdir.folder.path().join(name).display().to_string();
     let options = Options {
         extra: format!(
             "[tls]\ncertificate = \"{}\"\nkey = \"{}\"\n",
@@ -240,11 +240,11 @@ async fn a_reload_does_not_log_what_it_cannot_read() {
     let server = Server::start(options).await.unwrap();
     let configuration = server.directory().join("rookery.toml");
     let good = std::fs::read_to_string(&configuration).unwrap();
-    let key = format!("-----BEGIN PRIVATE KEY-----\n{MARK}\n-----END PRIVATE KEY-----\n");
+    let key = format!("-----BEGIN PRIVATE KEY-----\n{SECRET}\n-----END PRIVATE KEY-----\n");
     let component = "[[component]]\nname = \"irc.localhost\"\n";
-    let lines = misspelled("secret");
+    let lines = malformed_lines("secret");
     for (count, (line, key)) in lines.iter().zip(broken(&key)).enumerate() {
-        place.write("good.key", &key);
+        workdir.write("good.key", &key);
         std::fs::write(&configuration, format!("{good}{component}{line}\n")).unwrap();
         server.signal("HUP").unwrap();
         until_logged(&server, "certificates reloaded", count + 1).await;
@@ -255,7 +255,7 @@ async fn a_reload_does_not_log_what_it_cannot_read() {
         log.contains("the changed configuration is rejected"),
         "{log}"
     );
-    silent(&log, "a reload");
+    assert_no_secret(&log, "a reload");
 }
 
 async fn until_logged(server: &Server, words: &str, times: usize) {
@@ -268,10 +268,10 @@ async fn until_logged(server: &Server, words: &str, times: usize) {
     assert!(in_time.is_ok(), "{}", server.log());
 }
 
-/// Debug output is what ends in a log when somebody is in a hurry.
+/// `Debug` output can easily end up in a log.
 #[test]
 fn the_configuration_does_not_show_its_secrets_to_programmers() {
-    let text = format!("[[component]]\nname = \"irc.localhost\"\nsecret = \"{MARK}\"\n");
+    let text = format!("[[component]]\nname = \"irc.localhost\"\nsecret = \"{SECRET}\"\n");
     let config = rookery_server::config::parse("rookery.toml", &text, &[]).unwrap();
-    silent(&format!("{config:?}"), &text);
+    assert_no_secret(&format!("{config:?}"), &text);
 }

@@ -1,4 +1,4 @@
-//! The configuration of a server changes while it runs.
+//! Tests of reloading the configuration of a running server.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::fs;
@@ -7,8 +7,8 @@ use std::path::Path;
 
 use rookery_testkit::{Client, Options, Server};
 
-const GOOD: &str = "rookery_config_last_reload_successful{files=\"settings\"}";
-const PENDING: &str = "rookery_config_settings_pending_restart";
+const RELOAD_SUCCESSFUL: &str = "rookery_config_last_reload_successful{files=\"settings\"}";
+const PENDING_RESTART: &str = "rookery_config_settings_pending_restart";
 
 async fn server() -> Server {
     let options = Options {
@@ -19,7 +19,7 @@ async fn server() -> Server {
     Server::start(options).await.unwrap()
 }
 
-/// Has the server read the file again at once, and waits until it has.
+/// Triggers a reload with `SIGHUP` and waits until it is done.
 async fn reload(server: &Server) {
     let count = |server: &Server| server.log().matches("certificates reloaded").count();
     let before = count(server);
@@ -29,7 +29,7 @@ async fn reload(server: &Server) {
     }
 }
 
-/// Whether a client may keep a vCard.
+/// Whether the server accepts a vCard from the client.
 async fn keeps_vcard(client: &mut Client) -> bool {
     let vcard =
         "<iq type='set' id='v'><vCard xmlns='vcard-temp'><NICKNAME>Al</NICKNAME></vCard></iq>";
@@ -70,13 +70,13 @@ async fn a_signal_changes_limits_of_living_sessions_and_a_bad_file_changes_nothi
             .log()
             .contains("limits.connections: expected a whole number")
     );
-    assert!(!keeps_vcard(&mut alice).await, "what held goes on to hold");
-    assert_eq!(server.metric(GOOD).await.unwrap(), Some(0.0));
+    assert!(!keeps_vcard(&mut alice).await, "the previous limit stays");
+    assert_eq!(server.metric(RELOAD_SUCCESSFUL).await.unwrap(), Some(0.0));
 
     fs::write(&file, &usual).unwrap();
     reload(&server).await;
     assert!(keeps_vcard(&mut alice).await);
-    assert_eq!(server.metric(GOOD).await.unwrap(), Some(1.0));
+    assert_eq!(server.metric(RELOAD_SUCCESSFUL).await.unwrap(), Some(1.0));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -87,12 +87,12 @@ async fn the_log_has_the_level_that_the_file_says_now() {
     assert!(!server.log().contains("DEBUG"), "{}", server.log());
     fs::write(&file, format!("{usual}\n[log]\nlevel = 'debug'\n")).unwrap();
     reload(&server).await;
-    // A login says much.
+    // A login writes many debug lines.
     let _alice = server.log_in("alice", "phone").await.unwrap();
     assert!(server.log().contains("DEBUG"), "{}", server.log());
 }
 
-/// Puts the file there as the kubelet does: a link through `..data`, which is a link to the folder of this version.
+/// Publishes the file as the kubelet does: writes a new version directory and swaps the `..data` symlink to it.
 fn publish(directory: &Path, version: &str, text: &str) {
     fs::create_dir(directory.join(version)).unwrap();
     fs::write(directory.join(version).join("rookery.toml"), text).unwrap();
@@ -112,7 +112,7 @@ async fn the_swap_of_a_kubernetes_volume_is_followed_and_what_needs_a_restart_is
 
     let changed = "\n[limits]\nconnections = 1\n[muc]\ndomains = ['rooms.example']\n";
     publish(directory, "..2", &(usual + changed));
-    server.until_metric(PENDING, 1.0).await.unwrap();
+    server.until_metric(PENDING_RESTART, 1.0).await.unwrap();
     server.log_in("alice", "laptop").await.unwrap_err();
     let log = server.log();
     assert!(

@@ -1,4 +1,4 @@
-//! What the program makes of what the system gives it: open files and memory.
+//! Tests of the open-file limit and the allocator settings.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::net::TcpStream;
@@ -23,10 +23,10 @@ async fn too_few_files_are_told_and_the_store_keeps_its_own() {
         server.log()
     );
     let capacity = server.metric("rookery_connection_capacity").await.unwrap();
-    // A quarter is for HTTP.
+    // A quarter of the connections is reserved for HTTP.
     assert_eq!(capacity, Some(113.0));
-    // More than there are files.
-    let crowd: Vec<TcpStream> = (0..400)
+    // More connections than the open-file limit.
+    let connections: Vec<TcpStream> = (0..400)
         .map(|_| TcpStream::connect(server.c2s).unwrap())
         .collect();
     let rejected =
@@ -35,18 +35,18 @@ async fn too_few_files_are_told_and_the_store_keeps_its_own() {
     let add = ["user", "add", "alice@localhost", "--password", "one"];
     let output = server.command(&add).unwrap();
     assert!(output.status.success(), "{output:?}");
-    drop(crowd);
+    drop(connections);
 }
 
-/// What the allocator says of a setting, when a variable asks it for its statistics and sets something.
+/// Reads a setting from the allocator's statistics, with `variable` added to `MALLOC_CONF`.
 fn allocator(setting: &str, variable: &str) -> Option<String> {
     let output = Command::new(env!("CARGO_BIN_EXE_rookery"))
         .arg("version")
         .env("MALLOC_CONF", format!("stats_print:true,{variable}"))
         .output()
         .unwrap();
-    let said = String::from_utf8(output.stderr).unwrap();
-    said.lines().find_map(|line| {
+    let printed = String::from_utf8(output.stderr).unwrap();
+    printed.lines().find_map(|line| {
         let value = line.trim().strip_prefix(&format!("opt.{setting}: "))?;
         value.split(' ').next().map(str::to_owned)
     })

@@ -1,4 +1,4 @@
-//! A bucket without an access key uses the identity that the platform gives the process.
+//! Tests that an upload bucket without an access key uses the platform's workload identity.
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 use std::time::Duration;

@@ -100,7 +100,7 @@ async fn unauthenticated(server: &Server) -> Client {
     client
 }
 
-/// Starts a server and fills it. Alice stays connected, because some records exist only while she is.
+/// Starts a server and fills it. Alice stays connected, because some records exist only while she is online.
 pub(crate) async fn start(options: Options) -> (Server, Client) {
     let accounts = ["alice", "bob", "carol", "dave"]
         .map(str::to_owned)
@@ -141,7 +141,7 @@ pub(crate) async fn start(options: Options) -> (Server, Client) {
     (server, alice)
 }
 
-/// Roster items of each state, a tombstone, archived and offline messages, and what other servers leave.
+/// Adds roster items in each state, a tombstone, archived and offline messages, and records about remote contacts.
 async fn add_contacts(server: &Server, alice: &mut Client) {
     let mut bob = server.log_in("bob", "phone").await.unwrap();
     bob.become_available(0).await.unwrap();
@@ -250,7 +250,7 @@ async fn add_room_and_service(alice: &mut Client) {
     .await;
 }
 
-/// A client with a token (XEP-0484), an open invitation, and an account that was made by another one (XEP-0401).
+/// Adds a client with a token (XEP-0484), an open invitation, and an account created by invitation (XEP-0401).
 async fn add_logins(server: &Server, alice: &mut Client) {
     let response = STANDARD.encode(format!("\0alice\0{}", Server::PASSWORD));
     let authenticate = format!(
@@ -285,7 +285,7 @@ async fn add_logins(server: &Server, alice: &mut Client) {
     .await;
 }
 
-/// Uploads a file. Bob keeps its path, so that it can be looked for after Alice is deleted.
+/// Uploads a file. Bob stores its path, so that tests can request it after Alice is deleted.
 async fn add_upload(server: &Server, alice: &mut Client) {
     let request = format!(
         "<request xmlns='urn:xmpp:http:upload:0' filename='a.txt' size='{}'/>",
@@ -319,16 +319,16 @@ pub(crate) async fn has_upload(server: &Server) -> bool {
     http(server, "GET", &path, "").await.ends_with(FILE)
 }
 
-/// A request of Alice, and a text in its answer.
-pub(crate) struct Probe {
+/// An IQ request that Alice sends, and a text that the response must contain.
+pub(crate) struct DataProbe {
     pub(crate) kind: &'static str,
     pub(crate) to: &'static str,
     pub(crate) request: String,
     pub(crate) expected: &'static str,
 }
 
-/// Requests for the data that goes with Alice's account.
-pub(crate) fn own_probes() -> Vec<Probe> {
+/// Requests for the data that is deleted with Alice's account.
+pub(crate) fn own_probes() -> Vec<DataProbe> {
     let items = |node| format!("<pubsub xmlns='{PUBSUB}'><items node='{node}'/></pubsub>");
     let mut own = probes(&[
         ("get", ALICE, "<query xmlns='jabber:iq:roster'/>", "Bobby"),
@@ -379,7 +379,7 @@ pub(crate) fn own_probes() -> Vec<Probe> {
 }
 
 /// Requests that depend on Alice's rights in the room and at the pubsub service.
-fn rights_probes() -> Vec<Probe> {
+fn rights_probes() -> Vec<DataProbe> {
     probes(&[
         ("set", ROOM, "<query xmlns='urn:xmpp:mam:2'/>", "room text"),
         (
@@ -404,7 +404,7 @@ fn rights_probes() -> Vec<Probe> {
 }
 
 /// Requests for the data that outlives Alice's account.
-pub(crate) fn shared_probes() -> Vec<Probe> {
+pub(crate) fn shared_probes() -> Vec<DataProbe> {
     let info = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
     probes(&[
         (
@@ -425,8 +425,8 @@ pub(crate) fn shared_probes() -> Vec<Probe> {
     ])
 }
 
-fn probes(rows: &[(&'static str, &'static str, &str, &'static str)]) -> Vec<Probe> {
-    let probes = rows.iter().map(|&(kind, to, request, expected)| Probe {
+fn probes(rows: &[(&'static str, &'static str, &str, &'static str)]) -> Vec<DataProbe> {
+    let probes = rows.iter().map(|&(kind, to, request, expected)| DataProbe {
         kind,
         to,
         request: request.to_owned(),
