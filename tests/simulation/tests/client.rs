@@ -1,4 +1,4 @@
-//! A client: what it has, and what it makes of what it reads.
+//! Simulated client: its stream state and its handling of incoming data.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,134 +8,134 @@ use rookery_session::stream_management::SmId;
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza, ns};
 use rookery_xml::Element;
 
-use crate::connection::{Down, Up, management};
+use crate::connection::{ToClient, ToServer, management};
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::mistake::Mistake;
+use crate::context::RunContext;
+use crate::mutant::Mutant;
 use crate::node::{PUBSUB, ROOMS, rooms};
 use crate::promises::StreamId;
-use crate::{reading, stanzas};
+use crate::{inspect, stanzas};
 
-/// When a client acknowledges what it was sent.
+/// When a client acknowledges the stanzas that it receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Acks {
+pub(crate) enum AckPolicy {
     Never,
     Sometimes,
     WhenAsked,
 }
 
-/// A client.
+/// A simulated XMPP client.
 #[derive(Debug)]
 pub(crate) struct Client {
-    pub(crate) history: Arc<History>,
+    pub(crate) context: Arc<RunContext>,
     pub(crate) account: BareJid,
     pub(crate) jid: Jid,
-    /// It uses stream management.
-    pub(crate) manages: bool,
+    /// Whether the client enables stream management (XEP-0198).
+    pub(crate) uses_sm: bool,
     pub(crate) carbons: bool,
     pub(crate) priority: i8,
-    pub(crate) acks: Acks,
-    /// It joins the rooms and subscribes to the pubsub node.
-    pub(crate) is_guest: bool,
-    /// It does not read now.
+    pub(crate) acks: AckPolicy,
+    /// Whether the client joins the rooms and subscribes to the pubsub node.
+    pub(crate) joins_services: bool,
+    /// Whether the client has stopped reading from its connection.
     pub(crate) is_stalled: bool,
-    /// It has asked to resume its stream, and says nothing before it is answered.
+    /// Whether the client has sent `<resume/>`. It sends nothing else until the server replies.
     pub(crate) is_resuming: bool,
-    /// What it takes for its stream; also while it has no connection, if it can be resumed.
-    pub(crate) stream: Option<Stream>,
+    /// The current stream. A resumable stream is kept while the client is disconnected.
+    pub(crate) stream: Option<ClientStream>,
 }
 
-/// A stream, as the client sees it.
+/// Client-side state of a stream.
 #[derive(Debug)]
-pub(crate) struct Stream {
+pub(crate) struct ClientStream {
     pub(crate) id: StreamId,
-    /// What it is resumed by.
+    /// The id for `<resume/>`.
     resumption: Option<SmId>,
     is_enabled: bool,
-    /// Stanzas that it got.
+    /// Number of stanzas received.
     handled: u32,
-    /// The count that it told.
-    told: u32,
-    /// What it sent and was not told of.
+    /// The `h` value that the client last sent.
+    reported: u32,
+    /// Sent stanzas that the server has not acknowledged.
     sent: VecDeque<Stanza>,
-    /// The count that it was told.
+    /// The `h` value that the server last sent.
     acknowledged: u32,
-    /// The last request that it answered, by the count of what it got.
+    /// Value of `handled` when the client last answered an IQ request.
     answered: u32,
-    /// The last message that it got.
+    /// The last logged message that the client received.
     last: Option<Delivery>,
 }
 
 // === impl Client ===
 
 impl Client {
-    /// Whether it can write.
+    /// Whether the client can send stanzas.
     pub(crate) fn is_online(&self) -> bool {
         self.stream.is_some() && !self.is_resuming
     }
 
-    /// Its presence.
+    /// Builds the client's available presence.
     pub(crate) fn presence(&self) -> Stanza {
         let priority = Element::new("priority", ns::CLIENT).with_text(self.priority.to_string());
         Stanza::presence(PresenceType::Available).with_payload(priority)
     }
 
-    /// Joins the rooms and subscribes to the pubsub node, as far as the world has them.
-    fn enter(&mut self, up: &mut VecDeque<Up>) {
-        let setup = self.history.setup;
+    /// Joins the rooms and subscribes to the pubsub node, if the setup has them.
+    fn join_services(&mut self, to_server: &mut VecDeque<ToServer>) {
+        let setup = self.context.setup;
         for room in rooms().iter().filter(|_| setup.has_rooms) {
-            self.say(stanzas::join(room, &self.jid), up);
+            self.send(stanzas::join(room, &self.jid), to_server);
             if let Some(stream) = &self.stream {
-                self.history.promises().joins(room, stream.id, &self.jid);
+                self.context.checker().joins(room, stream.id, &self.jid);
             }
         }
         if setup.has_services {
-            self.say(stanzas::subscribe(&self.jid), up);
+            self.send(stanzas::subscribe(&self.jid), to_server);
         }
     }
 
     /// Sends a stanza.
-    pub(crate) fn say(&mut self, stanza: Stanza, up: &mut VecDeque<Up>) {
+    pub(crate) fn send(&mut self, stanza: Stanza, to_server: &mut VecDeque<ToServer>) {
         if let Some(stream) = &mut self.stream
-            && self.manages
+            && self.uses_sm
         {
             stream.sent.push_back(stanza.clone());
         }
-        up.push_back(Up::Stanza(stanza));
+        to_server.push_back(ToServer::Stanza(stanza));
     }
 
-    /// Acknowledges what it got, if it had not yet.
-    pub(crate) fn acknowledge(&mut self, up: &mut VecDeque<Up>) -> bool {
+    /// Acknowledges received stanzas. Returns whether any were unacknowledged.
+    pub(crate) fn acknowledge(&mut self, to_server: &mut VecDeque<ToServer>) -> bool {
         let stream = self.stream.as_mut().filter(|stream| stream.is_enabled);
-        let is_news = stream.is_some_and(|stream| stream.told != stream.handled);
-        if is_news {
-            self.answer(up);
+        let has_unreported = stream.is_some_and(|stream| stream.reported != stream.handled);
+        if has_unreported {
+            self.send_ack(to_server);
         }
-        is_news
+        has_unreported
     }
 
-    fn answer(&mut self, up: &mut VecDeque<Up>) {
+    fn send_ack(&mut self, to_server: &mut VecDeque<ToServer>) {
         if let Some(stream) = &mut self.stream {
-            stream.told = stream.handled;
+            stream.reported = stream.handled;
             let answer = management("a").with_attribute("h", stream.handled.to_string());
-            up.push_back(Up::Nonza(answer));
+            to_server.push_back(ToServer::Nonza(answer));
         }
     }
 
-    /// What it begins a connection with.
-    pub(crate) fn open(&mut self) -> Up {
+    /// Returns the first request on a new connection: resume or bind.
+    pub(crate) fn open(&mut self) -> ToServer {
         let stream = self.stream.as_ref();
         let resumable =
             stream.and_then(|stream| Some((stream.resumption.clone()?, stream.handled)));
         self.is_resuming = resumable.is_some();
         match resumable {
-            Some((id, handled)) => Up::Resume(id, handled),
-            None => Up::Bind,
+            Some((id, handled)) => ToServer::Resume(id, handled),
+            None => ToServer::Bind,
         }
     }
 
-    /// Its connection is lost.
-    pub(crate) fn is_cut(&mut self) {
+    /// Handles the loss of the connection. Only a resumable stream survives.
+    pub(crate) fn on_connection_lost(&mut self) {
         self.is_resuming = false;
         let stream = self.stream.as_ref();
         if stream.is_some_and(|stream| stream.resumption.is_none()) {
@@ -143,61 +143,60 @@ impl Client {
         }
     }
 
-    /// Its stream is over.
-    pub(crate) fn has_ended(&mut self) {
+    pub(crate) fn on_stream_end(&mut self) {
         self.is_resuming = false;
         if let Some(stream) = self.stream.take()
-            && stream.answered > stream.told
+            && stream.answered > stream.reported
         {
-            self.history.met(Hazard::AnsweredUnacknowledged);
+            self.context.record(Hazard::AnsweredUnacknowledged);
         }
     }
 
-    /// Reads one thing. False: the connection is over.
-    pub(crate) fn read(&mut self, what: Down, on: Option<StreamId>, up: &mut VecDeque<Up>) -> bool {
+    /// Handles one item from the server. Returns false if the connection has closed.
+    pub(crate) fn read(&mut self, what: ToClient, on: Option<StreamId>, to_server: &mut VecDeque<ToServer>) -> bool {
         match what {
-            Down::Bound => {
-                self.stream = on.map(Stream::new);
-                if self.manages {
+            ToClient::Bound => {
+                self.stream = on.map(ClientStream::new);
+                if self.uses_sm {
                     let enable = management("enable").with_attribute("resume", "true");
-                    up.push_back(Up::Nonza(enable));
+                    to_server.push_back(ToServer::Nonza(enable));
                 }
                 let presence = self.presence();
-                self.say(presence, up);
-                if self.is_guest {
-                    self.enter(up);
+                self.send(presence, to_server);
+                if self.joins_services {
+                    self.join_services(to_server);
                 }
             }
-            Down::Stanza(delivery, _) => {
-                self.receive(&delivery.stanza, up);
+            ToClient::Stanza(delivery, _) => {
+                self.receive(&delivery.stanza, to_server);
                 if let Some(stream) = &mut self.stream
                     && delivery.custody.row().is_some()
                 {
                     stream.last = Some(delivery);
                 }
             }
-            Down::Nonza(bytes) => self.nonza(&bytes, up),
-            Down::Resumed(handled) => self.goes_on(handled, up),
-            Down::NotResumed(failed) => {
+            ToClient::Nonza(bytes) => self.nonza(&bytes, to_server),
+            ToClient::Resumed(handled) => self.on_resumed(handled, to_server),
+            ToClient::NotResumed(failed) => {
                 if let Some(handled) = failed.handled {
-                    self.is_acknowledged(handled);
+                    self.on_ack(handled);
                 }
-                self.has_ended();
-                up.push_back(Up::Bind);
+                self.on_stream_end();
+                to_server.push_back(ToServer::Bind);
             }
-            Down::End => {
-                self.has_ended();
+            ToClient::End => {
+                self.on_stream_end();
                 return false;
             }
-            Down::Lost => {
-                self.is_cut();
+            ToClient::Lost => {
+                self.on_connection_lost();
                 return false;
             }
         }
         true
     }
 
-    fn nonza(&mut self, bytes: &[u8], up: &mut VecDeque<Up>) {
+    fn nonza(&mut self, bytes: &[u8], to_server: &mut VecDeque<ToServer>) {
         let element = Element::parse_str(str::from_utf8(bytes).unwrap()).unwrap();
         match element.name() {
             "enabled" => {
@@ -206,109 +205,109 @@ impl Client {
                     stream.resumption = element.attribute("id").map(SmId::new);
                 }
             }
-            "r" if self.acks == Acks::WhenAsked => self.answer(up),
-            "a" => self.is_acknowledged(element.attribute("h").unwrap().parse().unwrap()),
+            "r" if self.acks == AckPolicy::WhenAsked => self.send_ack(to_server),
+            "a" => self.on_ack(element.attribute("h").unwrap().parse().unwrap()),
             _ => {}
         }
     }
 
-    /// Its stream is resumed: it sends again what was not handled.
-    fn goes_on(&mut self, handled: u32, up: &mut VecDeque<Up>) {
+    /// Handles `<resumed/>`: resends the stanzas that the server has not handled.
+    fn on_resumed(&mut self, handled: u32, to_server: &mut VecDeque<ToServer>) {
         self.is_resuming = false;
-        self.is_acknowledged(handled);
+        self.on_ack(handled);
         let Some(stream) = &self.stream else {
             return;
         };
         if !stream.sent.is_empty() {
-            self.history.met(Hazard::ClientSentAgain);
+            self.context.record(Hazard::ClientSentAgain);
         }
-        up.extend(stream.sent.iter().cloned().map(Up::Stanza));
-        if self.history.has(Mistake::SendAgainTooMuch)
+        to_server.extend(stream.sent.iter().cloned().map(ToServer::Stanza));
+        if self.context.has(Mutant::ResendAcknowledged)
             && let Some(last) = stream.last.clone()
         {
-            self.receive(&last.stanza, up);
+            self.receive(&last.stanza, to_server);
         }
     }
 
-    /// The server has handled so many stanzas.
-    fn is_acknowledged(&mut self, handled: u32) {
+    /// Handles the server's count of handled stanzas.
+    fn on_ack(&mut self, handled: u32) {
         let Some(stream) = &mut self.stream else {
             return;
         };
-        let mut promises = self.history.promises();
+        let mut checker = self.context.checker();
         while stream.acknowledged != handled {
             stream.acknowledged = stream.acknowledged.wrapping_add(1);
             let Some(stanza) = stream.sent.pop_front() else {
-                return promises.break_with(|| format!("{handled} stanzas were not sent"));
+                return checker.violate(|| format!("{handled} stanzas were not sent"));
             };
-            promises.acknowledged_outgoing(&stanza);
-            let number = reading::number(&stanza);
-            let message = number.and_then(|number| promises.messages.get_mut(&number));
+            checker.acknowledged_outgoing(&stanza);
+            let number = inspect::number(&stanza);
+            let message = number.and_then(|number| checker.messages.get_mut(&number));
             if let Some(message) = message {
                 message.is_counted = true;
             }
         }
     }
 
-    fn receive(&mut self, stanza: &Stanza, up: &mut VecDeque<Up>) {
+    fn receive(&mut self, stanza: &Stanza, to_server: &mut VecDeque<ToServer>) {
         let Some(stream) = &mut self.stream else {
             return;
         };
         stream.handled += u32::from(stream.is_enabled);
         let id = stream.id;
-        let number = reading::number(stanza);
-        let mut promises = self.history.promises();
-        promises.note(|| format!("{} reads {}", self.jid, reading::brief(stanza)));
-        promises.trace_read(id, stanza);
+        let number = inspect::number(stanza);
+        let mut checker = self.context.checker();
+        checker.log_event(|| format!("{} reads {}", self.jid, inspect::brief(stanza)));
+        checker.trace_read(id, stanza);
         let hazard = match stanza.from.as_ref().map(Jid::domain) {
-            Some(ROOMS) => Some(promises.room_says(id, stanza)),
-            Some(PUBSUB) => Some(promises.pubsub_says(id, stanza)),
+            Some(ROOMS) => Some(checker.reads_from_room(id, stanza)),
+            Some(PUBSUB) => Some(checker.reads_from_pubsub(id, stanza)),
             _ => None,
         };
         if let Some(hazard) = hazard {
-            return self.history.met_all(hazard.into_iter().collect());
+            return self.context.record_all(hazard.into_iter().collect());
         }
-        promises.outgoing_bounced(stanza);
+        checker.outgoing_bounced(stanza);
         match (stanza.kind, number) {
             (Kind::Message(_), _) if stanza.is_error() => {}
-            (Kind::Message(_), number) => match (reading::carbon(stanza), number) {
+            (Kind::Message(_), number) => match (inspect::carbon(stanza), number) {
                 (Some(is_sent), _) => {
-                    if let Some(number) = reading::number_in(stanza.payload()) {
-                        let row = reading::row_in(stanza.payload());
-                        promises.copy(&self.account, id, (number, row), is_sent);
+                    if let Some(number) = inspect::number_in(stanza.payload()) {
+                        let row = inspect::row_in(stanza.payload());
+                        checker.copy(&self.account, id, (number, row), is_sent);
                     }
                 }
                 (None, Some(number)) => {
-                    let row = reading::row(stanza, &self.account);
+                    let row = inspect::row(stanza, &self.account);
                     let is_delayed = stanza.has("delay", ns::DELAY);
-                    promises.message(&self.account, id, number, (row, is_delayed));
+                    checker.message(&self.account, id, number, (row, is_delayed));
                 }
                 (None, None) => {}
             },
             (Kind::Iq(kind), number) if kind.is_request() => {
                 if let Some(number) = number {
-                    promises.requested(id, number);
+                    checker.requested(id, number);
                 }
                 stream.answered = stream.handled;
-                drop(promises);
-                self.say(stanza.result_reply(None), up);
+                drop(checker);
+                self.send(stanza.result_reply(None), to_server);
             }
-            (Kind::Iq(_), Some(number)) => promises.answered(stream.id, number),
+            (Kind::Iq(_), Some(number)) => checker.answered(stream.id, number),
             _ => {}
         }
     }
 }
 
-// === impl Stream ===
+// === impl ClientStream ===
 
-impl Stream {
+impl ClientStream {
     fn new(id: StreamId) -> Self {
         Self {
             id,
             resumption: None,
             is_enabled: false,
             handled: 0,
-            told: 0,
+            reported: 0,
             sent: VecDeque::new(),
             acknowledged: 0,
             answered: 0,

@@ -1,5 +1,6 @@
-//! A connection, as the server has it: what a client has written and the server not read, what the server has written and the
-//! client not read, and the session behind it. It does for the session what that of `rookery-c2s` does.
+//! Simulated client connection: a buffer for each direction, and the session behind it.
+//!
+//! Towards the session it behaves like the connection of `rookery-c2s`.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -19,112 +20,112 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::mistake::Mistake;
+use crate::context::RunContext;
+use crate::mutant::Mutant;
 use crate::promises::StreamId;
-use crate::reading;
+use crate::inspect;
 
-/// What a client writes.
+/// An item that a client writes.
 #[derive(Debug)]
-pub(crate) enum Up {
+pub(crate) enum ToServer {
     Bind,
     Resume(SmId, u32),
     Stanza(Stanza),
-    /// An element that is no stanza.
+    /// A top-level element that is not a stanza.
     Nonza(Element),
     /// `</stream:stream>`
     End,
 }
 
-/// What a client reads.
+/// An item that a client reads.
 #[derive(Debug)]
-pub(crate) enum Down {
-    /// It has its resource.
+pub(crate) enum ToClient {
+    /// The resource is bound.
     Bound,
-    /// What the session keeps until the client acknowledges it, or what it does not.
+    /// A stanza, and whether the session keeps it until the client acknowledges it.
     Stanza(Delivery, bool),
-    /// An element that is no stanza.
+    /// A top-level element that is not a stanza.
     Nonza(Bytes),
-    /// Its stream goes on. So many of its stanzas were handled.
+    /// The stream is resumed, with the number of the client's stanzas that the server has handled.
     Resumed(u32),
     NotResumed(Failed),
-    /// The stream is closed: there is no session behind it any more.
+    /// The stream is closed and its session has ended.
     End,
-    /// The connection is closed, and the stream is not.
+    /// The connection is closed, but the stream is not.
     Lost,
 }
 
-/// A connection.
+/// Server side of a client connection.
 #[derive(Debug)]
 pub(crate) struct Connection {
-    history: Arc<History>,
-    /// Whose it is, and which node he has reached.
+    context: Arc<RunContext>,
+    /// Indexes of the client and of the node that it is connected to.
     pub(crate) client: usize,
     pub(crate) node: usize,
-    /// The stream on it, when there is one.
+    /// The stream on this connection, if any.
     pub(crate) stream: Option<StreamId>,
-    pub(crate) up: VecDeque<Up>,
-    pub(crate) down: VecDeque<Down>,
-    /// What came before the client knew its resource.
-    held: Vec<Down>,
-    session: Option<Session>,
+    pub(crate) to_server: VecDeque<ToServer>,
+    pub(crate) to_client: VecDeque<ToClient>,
+    /// Output held back until the client has been sent its resource.
+    held: Vec<ToClient>,
+    session: Option<ConnectedSession>,
     is_bound: bool,
-    /// The session was told that nothing more is sent to the client.
-    is_over: bool,
-    /// The client is there.
-    pub(crate) is_up: bool,
-    /// When the client asked to resume its stream, and when it did.
+    /// Whether the session was notified that the connection is closed.
+    is_closed: bool,
+    /// Whether the client's end of the connection is open.
+    pub(crate) is_client_open: bool,
+    /// When the client sent `<resume/>`.
     pub(crate) asked: Option<Instant>,
-    /// Whose stream it is, and the sessions of its node.
-    pub(crate) asker: Option<(BareJid, Arc<SessionContext>)>,
+    /// The account that asks to resume, and the session context of its node.
+    pub(crate) resumer: Option<(BareJid, Arc<SessionContext>)>,
     resumed: Option<Instant>,
 }
 
 #[derive(Debug)]
-struct Session {
+struct ConnectedSession {
     address: Addr<SessionActor>,
     link: ConnectionId,
     budget: Arc<Budget>,
 }
 
-/// The actor that a session talks to.
-struct Socket(Rc<RefCell<Connection>>);
+/// Receives a session's messages for its connection.
+struct SimulatedSocket(Rc<RefCell<Connection>>);
 
 // === impl Connection ===
 
 impl Connection {
-    pub(crate) fn new(history: &Arc<History>, client: usize, node: usize) -> Rc<RefCell<Self>> {
+    pub(crate) fn new(context: &Arc<RunContext>, client: usize, node: usize) -> Rc<RefCell<Self>> {
         Rc::new(RefCell::new(Self {
-            history: Arc::clone(history),
+            context: Arc::clone(context),
             client,
             node,
             stream: None,
-            up: VecDeque::new(),
-            down: VecDeque::new(),
+            to_server: VecDeque::new(),
+            to_client: VecDeque::new(),
             held: Vec::new(),
             session: None,
             is_bound: false,
-            is_over: false,
-            is_up: true,
+            is_closed: false,
+            is_client_open: true,
             asked: None,
-            asker: None,
+            resumer: None,
             resumed: None,
         }))
     }
 
-    /// Where a session sends what is for the client.
+    /// Starts the connection's actor and returns its address.
     pub(crate) fn address(connection: &Rc<RefCell<Self>>) -> Recipient<ToConnection> {
-        Socket(Rc::clone(connection)).start().recipient()
+        SimulatedSocket(Rc::clone(connection)).start().recipient()
     }
 
-    /// There is a session behind it from now on.
+    /// Attaches a session to the connection.
     pub(crate) fn attach(
         &mut self,
         address: Addr<SessionActor>,
         link: ConnectionId,
         budget: Arc<Budget>,
     ) {
-        self.session = Some(Session {
+        self.session = Some(ConnectedSession {
             address,
             link,
             budget,
@@ -135,16 +136,16 @@ impl Connection {
         self.session.is_some()
     }
 
-    /// Passes on what the client has written. After the end of the stream nothing is taken.
-    pub(crate) fn pass_on(&mut self, written: Vec<Up>) {
-        if self.is_over {
+    /// Forwards the client's input to the session. Input after the end of the stream is dropped.
+    pub(crate) fn forward(&mut self, written: Vec<ToServer>) {
+        if self.is_closed {
             return;
         }
         let (mut stanzas, mut asides) = (Vec::new(), Vec::new());
         for one in written {
             match one {
-                Up::Stanza(stanza) => stanzas.push(stanza),
-                Up::Nonza(element) => asides.push(PositionedInput {
+                ToServer::Stanza(stanza) => stanzas.push(stanza),
+                ToServer::Nonza(element) => asides.push(PositionedInput {
                     behind: stanzas.len(),
                     what: ClientInput::Nonza(element),
                 }),
@@ -159,9 +160,9 @@ impl Connection {
             bytes: stanzas.iter().map(Stanza::size).sum(),
         };
         let credit = Credit::new(load);
-        for number in stanzas.iter().filter_map(reading::number) {
-            let mut promises = self.history.promises();
-            if let Some(message) = promises.messages.get_mut(&number) {
+        for number in stanzas.iter().filter_map(inspect::number) {
+            let mut checker = self.context.checker();
+            if let Some(message) = checker.messages.get_mut(&number) {
                 message.credit = Some(Arc::clone(&credit));
             }
         }
@@ -171,35 +172,36 @@ impl Connection {
             asides,
             permit: credit.take(load, Instant::now().into_std()),
         };
-        tell(&session.address, from_client);
+        send_to_session(&session.address, from_client);
     }
 
-    /// The client has read what the session does not keep.
+    /// Reports that the client has read a stanza that the session does not keep.
     pub(crate) fn has_written(&self, delivery: &Delivery) {
         let Some(session) = &self.session else {
             return;
         };
         session.budget.give_back(delivery.stanza.size());
         if let Some(row) = delivery.custody.row() {
-            tell(&session.address, RowsWritten(vec![row]));
+            send_to_session(&session.address, RowsWritten(vec![row]));
         }
     }
 
-    /// Parts with the session, and gives back what the client did not get. `is_finished`: its stream is over, and not only
-    /// its connection.
-    pub(crate) fn let_session_go(&mut self, is_finished: bool) {
-        if self.is_over {
+    /// Detaches the session and returns the undelivered stanzas to it.
+    ///
+    /// `is_finished` means that the stream has ended, not only the connection.
+    pub(crate) fn detach_session(&mut self, is_finished: bool) {
+        if self.is_closed {
             return;
         }
-        self.is_over = true;
-        let (stanzas, rest) = std::mem::take(&mut self.down)
+        self.is_closed = true;
+        let (stanzas, rest) = std::mem::take(&mut self.to_client)
             .into_iter()
             .chain(self.held.drain(..))
-            .partition::<Vec<_>, _>(|one| matches!(one, Down::Stanza(..)));
-        // What the session has said before, such as how much has arrived, is of use.
-        self.down = rest.into();
+            .partition::<Vec<_>, _>(|one| matches!(one, ToClient::Stanza(..)));
+        // Keep the session's other output, such as acknowledgements, for the client to read.
+        self.to_client = rest.into();
         let undelivered = stanzas.into_iter().filter_map(|one| match one {
-            Down::Stanza(delivery, false) => Some(delivery),
+            ToClient::Stanza(delivery, false) => Some(delivery),
             _ => None,
         });
         let is_finished = is_finished || !self.is_bound;
@@ -214,75 +216,75 @@ impl Connection {
                 undelivered,
                 finished,
             };
-            tell(&session.address, closed);
+            send_to_session(&session.address, closed);
         }
     }
 
-    fn send(&mut self, what: impl Iterator<Item = Down>) {
+    fn send(&mut self, what: impl Iterator<Item = ToClient>) {
         if self.is_bound {
-            self.down.extend(what);
+            self.to_client.extend(what);
         } else {
             self.held.extend(what);
         }
     }
 
-    /// The client knows its resource: what was held for it follows.
-    fn release(&mut self, first: Down) {
+    /// Sends the bind or resume result, followed by the output that was held back.
+    fn release(&mut self, first: ToClient) {
         self.is_bound = true;
-        self.down.push_back(first);
-        self.down.extend(self.held.drain(..));
+        self.to_client.push_back(first);
+        self.to_client.extend(self.held.drain(..));
     }
 
-    /// Asks a session for itself.
+    /// Asks a session to move to this connection.
     fn ask(&mut self, session: &Addr<SessionActor>, takeover: Takeover) {
         if session.try_send(takeover).is_err() {
             let failed = Failed::new(Condition::ItemNotFound);
-            self.down.push_back(Down::NotResumed(failed));
+            self.to_client.push_back(ToClient::NotResumed(failed));
         }
     }
 
-    /// The session has answered the wish to resume it.
+    /// Handles the session's answer to a resumption request.
     fn resumed(&mut self, answer: Result<Box<Resumed>, NotResumed>) {
         let has_waited = self.asked != Some(Instant::now());
         match answer {
-            // Nobody takes it, and so it waits again.
-            Ok(_) if self.is_over => {}
+            // The claim is dropped, so the session waits for a client again.
+            Ok(_) if self.is_closed => {}
             Ok(resumed) => {
-                self.history.met(Hazard::Resumed);
+                self.context.record(Hazard::Resumed);
                 if has_waited {
-                    self.history.met(Hazard::ResumeDuringAppend);
+                    self.context.record(Hazard::ResumeDuringAppend);
                 }
                 let (address, link) = resumed.claim.take().unwrap();
                 self.attach(address, link, resumed.budget);
                 let handled = resumed.reply.attribute("h").unwrap().parse::<u32>();
-                let too_few = u32::from(self.history.has(Mistake::CountTooFew));
+                let too_few = u32::from(self.context.has(Mutant::CountTooFew));
                 let handled = handled.unwrap().saturating_sub(too_few);
                 self.resumed = Some(Instant::now());
-                self.release(Down::Resumed(handled));
+                self.release(ToClient::Resumed(handled));
             }
             Err(NotResumed::Failed(failed)) => {
                 if has_waited && failed.handled.is_some() {
-                    self.history.met(Hazard::ExpiredDuringResume);
+                    self.context.record(Hazard::ExpiredDuringResume);
                 }
-                self.down.push_back(Down::NotResumed(failed));
+                self.to_client.push_back(ToClient::NotResumed(failed));
             }
-            Err(_) => self.down.push_back(Down::End),
+            Err(_) => self.to_client.push_back(ToClient::End),
         }
     }
 }
 
-/// Looks for the session whose stream a client wants to resume, on this node and on others.
-pub(crate) fn look_for(connection: &Rc<RefCell<Connection>>, request: Resume) {
+/// Finds the session that a client wants to resume, on this node or another.
+pub(crate) fn find_session(connection: &Rc<RefCell<Connection>>, request: Resume) {
     let address = Connection::address(connection);
     let mut guard = connection.borrow_mut();
-    let Some((account, sessions)) = guard.asker.clone() else {
+    let Some((account, sessions)) = guard.resumer.clone() else {
         return;
     };
-    let asker = Requester {
+    let resumer = Requester {
         account: Some(&account),
         bound: false,
     };
-    let found = sessions.find(asker, &request.previous);
+    let found = sessions.find(resumer, &request.previous);
     let takeover = |origin| Takeover {
         connection: address,
         request,
@@ -293,13 +295,13 @@ pub(crate) fn look_for(connection: &Rc<RefCell<Connection>>, request: Resume) {
         Ok(SessionLocation::Here(session)) => guard.ask(&session, takeover(Origin::SameNode)),
         Ok(SessionLocation::Elsewhere(coming)) => {
             let (connection, takeover) = (Rc::clone(connection), takeover(Origin::OtherNode));
-            #[expect(clippy::disallowed_methods, reason = "it ends with the history")]
+            #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
             actix_rt::spawn(async move {
                 let found = coming.await;
                 let mut connection = connection.borrow_mut();
                 match found {
                     Ok(session) => {
-                        connection.history.met(Hazard::ResumedOnAnotherNode);
+                        connection.context.record(Hazard::ResumedOnAnotherNode);
                         connection.ask(&session, takeover);
                     }
                     Err(refused) => connection.resumed(Err(refused)),
@@ -308,27 +310,27 @@ pub(crate) fn look_for(connection: &Rc<RefCell<Connection>>, request: Resume) {
         }
         Err(failed) => {
             if failed.handled.is_some() {
-                guard.history.met(Hazard::ResumeAfterExpiry);
+                guard.context.record(Hazard::ResumeAfterExpiry);
             }
-            guard.down.push_back(Down::NotResumed(failed));
+            guard.to_client.push_back(ToClient::NotResumed(failed));
         }
     }
 }
 
-fn tell<M>(session: &Addr<SessionActor>, message: M)
+fn send_to_session<M>(session: &Addr<SessionActor>, message: M)
 where
     M: actix::Message<Result = ()> + Send + 'static,
     SessionActor: Handler<M>,
 {
     // A fresh clone of an address always has a place in the mailbox.
     if session.clone().try_send(message).is_err() {
-        // The session has ended, and has nothing left to give back.
+        // The session has ended, so it no longer needs the message.
     }
 }
 
-// === impl Socket ===
+// === impl SimulatedSocket ===
 
-impl Actor for Socket {
+impl Actor for SimulatedSocket {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Self::Context) {
@@ -336,57 +338,57 @@ impl Actor for Socket {
     }
 }
 
-impl Handler<ToConnection> for Socket {
+impl Handler<ToConnection> for SimulatedSocket {
     type Result = ();
 
     fn handle(&mut self, message: ToConnection, _: &mut Self::Context) {
         let mut guard = self.0.borrow_mut();
         let connection = &mut *guard;
         match message {
-            ToConnection::Bound(Ok(_)) => connection.release(Down::Bound),
+            ToConnection::Bound(Ok(_)) => connection.release(ToClient::Bound),
             ToConnection::Bound(Err(_)) => {
                 connection.session = None;
-                connection.down.push_back(Down::End);
+                connection.to_client.push_back(ToClient::End);
             }
             ToConnection::Resumed(Err(NotResumed::Gone(request))) => {
                 drop(guard);
-                look_for(&self.0, *request);
+                find_session(&self.0, *request);
             }
             ToConnection::Resumed(answer) => connection.resumed(answer),
-            ToConnection::Deliver(batch) if connection.is_over => connection.give_back(batch, true),
+            ToConnection::Deliver(batch) if connection.is_closed => connection.give_back(batch, true),
             ToConnection::Deliver(batch) => {
-                connection.send(batch.into_iter().map(|one| Down::Stanza(one, false)));
+                connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, false)));
             }
-            ToConnection::Kept(_) | ToConnection::Reply(_) if connection.is_over => {}
+            ToConnection::Kept(_) | ToConnection::Reply(_) if connection.is_closed => {}
             ToConnection::Kept(mut batch) => {
                 let is_again = connection.resumed.take() == Some(Instant::now());
                 if is_again {
-                    connection.history.met(Hazard::ResumedWithStanzasSentAgain);
-                    if connection.history.has(Mistake::SendAgainBackwards) {
+                    connection.context.record(Hazard::ResumedWithStanzasSentAgain);
+                    if connection.context.has(Mutant::ResendBackwards) {
                         batch.reverse();
                     }
                 }
-                connection.send(batch.into_iter().map(|one| Down::Stanza(one, true)));
+                connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, true)));
             }
-            ToConnection::Reply(bytes) => connection.send([Down::Nonza(bytes)].into_iter()),
+            ToConnection::Reply(bytes) => connection.send([ToClient::Nonza(bytes)].into_iter()),
             ToConnection::Close(Close::Moved) => {
-                connection.let_session_go(false);
-                connection.down.push_back(Down::Lost);
+                connection.detach_session(false);
+                connection.to_client.push_back(ToClient::Lost);
             }
             ToConnection::Close(_) | ToConnection::Fail(_) => {
-                connection.let_session_go(false);
-                connection.down.push_back(Down::End);
+                connection.detach_session(false);
+                connection.to_client.push_back(ToClient::End);
             }
             ToConnection::Abandon => {
-                connection.history.met(Hazard::SilentClient);
-                connection.let_session_go(false);
-                connection.down = [Down::Lost].into();
+                connection.context.record(Hazard::SilentClient);
+                connection.detach_session(false);
+                connection.to_client = [ToClient::Lost].into();
             }
         }
     }
 }
 
-/// An element of XEP-0198.
+/// Builds a stream management element (XEP-0198).
 pub(crate) fn management(name: &'static str) -> Element {
     Element::new(name, ns::STREAM_MANAGEMENT)
 }

@@ -1,4 +1,4 @@
-//! The message log on a disk that can lose its power: the log in memory, and a journal of what was done to it.
+//! Simulated disk that can lose power: an in-memory message log and a journal of its changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,33 +10,33 @@ use rookery_storage::message_log::{
     Appended, LogReads as _, MemoryLog, MessageLog as _, NewRow, PageQuery, PageResult, Row,
 };
 
-use crate::reading;
+use crate::inspect;
 
-/// The disk of all nodes.
+/// The disk that all nodes share.
 #[derive(Debug, Default)]
-pub(crate) struct Disk(Mutex<State>);
+pub(crate) struct Disk(Mutex<DiskState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct DiskState {
     log: Arc<MemoryLog>,
-    journal: Vec<Change>,
-    /// So many changes are durable; all of them unless the server makes a mistake.
+    journal: Vec<JournalEntry>,
+    /// Number of durable journal entries: all of them, unless a mutant is active.
     durable: usize,
-    rows: BTreeMap<(BareJid, RowId), Kept>,
+    rows: BTreeMap<(BareJid, RowId), RowInfo>,
 }
 
-/// What is known of a row.
+/// The checker's view of a row in the log.
 #[derive(Clone, Debug)]
-pub(crate) struct Kept {
-    /// Which message it is.
+pub(crate) struct RowInfo {
+    /// Number of the message in the row.
     pub(crate) number: u64,
     pub(crate) is_owed: bool,
-    /// It was never owed: its sender has it, or no more could wait for its recipient.
+    /// Whether the row was never owed: it is the sender's copy, or the recipient's offline queue was full.
     pub(crate) is_only_archived: bool,
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum JournalEntry {
     Append(Vec<NewRow>),
     Confirm(BareJid, Vec<RowId>),
 }
@@ -44,17 +44,17 @@ enum Change {
 // === impl Disk ===
 
 impl Disk {
-    /// The log, for whatever changes nothing in it.
+    /// Returns the log, for operations that change no rows.
     pub(crate) fn log(&self) -> Arc<MemoryLog> {
         Arc::clone(&self.0.lock().log)
     }
 
     pub(crate) fn append(&self, messages: Vec<NewRow>, is_durable: bool) -> Vec<Appended> {
-        self.0.lock().change(Change::Append(messages), is_durable)
+        self.0.lock().change(JournalEntry::Append(messages), is_durable)
     }
 
     pub(crate) fn confirm(&self, account: &BareJid, rows: Vec<RowId>) {
-        let change = Change::Confirm(account.clone(), rows);
+        let change = JournalEntry::Confirm(account.clone(), rows);
         self.0.lock().change(change, true);
     }
 
@@ -64,16 +64,16 @@ impl Disk {
         after: Option<RowId>,
         limit: usize,
     ) -> Vec<Row> {
-        now(self.log().read_owed(account, after, limit))
+        ready(self.log().read_owed(account, after, limit))
     }
 
-    /// All changes become durable.
+    /// Makes all changes durable.
     pub(crate) fn sync(&self) {
         let mut state = self.0.lock();
         state.durable = state.journal.len();
     }
 
-    /// The power is lost, and with it what is not durable.
+    /// Simulates a power loss, which discards the changes that are not durable.
     pub(crate) fn lose_power(&self) {
         let mut state = self.0.lock();
         if state.durable == state.journal.len() {
@@ -82,7 +82,7 @@ impl Disk {
         let journal = std::mem::take(&mut state.journal);
         let durable = journal.into_iter().take(state.durable);
         let changes: Vec<_> = durable.collect();
-        *state = State::default();
+        *state = DiskState::default();
         for change in changes {
             state.change(change, true);
         }
@@ -98,30 +98,30 @@ impl Disk {
             limit: usize::MAX,
             ..PageQuery::default()
         };
-        let PageResult::Page(page) = now(self.log().page(room, all)) else {
+        let PageResult::Page(page) = ready(self.log().page(room, all)) else {
             return Vec::new();
         };
         let numbered = |row: Row| {
             let stanza = Stanza::parse_again(row.payload).unwrap();
-            Some((row.id, reading::numbered(&stanza, "said")?))
+            Some((row.id, inspect::numbered(&stanza, "said")?))
         };
         page.rows.into_iter().filter_map(numbered).collect()
     }
 
-    /// All rows of all accounts, in their order.
-    pub(crate) fn rows(&self) -> Vec<(BareJid, RowId, Kept)> {
+    /// Returns the rows of all accounts, in log order.
+    pub(crate) fn rows(&self) -> Vec<(BareJid, RowId, RowInfo)> {
         let state = self.0.lock();
         let rows = state.rows.iter();
-        rows.map(|((account, row), kept)| (account.clone(), *row, kept.clone()))
+        rows.map(|((account, row), info)| (account.clone(), *row, info.clone()))
             .collect()
     }
 }
 
-// === impl State ===
+// === impl DiskState ===
 
-impl State {
-    fn change(&mut self, change: Change, is_durable: bool) -> Vec<Appended> {
-        let appended = self.carry_out(&change);
+impl DiskState {
+    fn change(&mut self, change: JournalEntry, is_durable: bool) -> Vec<Appended> {
+        let appended = self.apply(&change);
         let is_durable = is_durable && self.durable == self.journal.len();
         self.journal.push(change);
         if is_durable {
@@ -130,29 +130,29 @@ impl State {
         appended
     }
 
-    fn carry_out(&mut self, change: &Change) -> Vec<Appended> {
+    fn apply(&mut self, change: &JournalEntry) -> Vec<Appended> {
         match change {
-            Change::Append(messages) => {
-                let appended = now(self.log.append(messages.clone()));
+            JournalEntry::Append(messages) => {
+                let appended = ready(self.log.append(messages.clone()));
                 for (row, answer) in messages.iter().zip(&appended) {
-                    let number = reading::number_in(&row.message.payload);
+                    let number = inspect::number_in(&row.message.payload);
                     if let (Appended::At(id), Some(number)) = (answer, number) {
                         let is_owed = row.message.purpose.is_owed();
-                        let kept = Kept {
+                        let info = RowInfo {
                             number,
                             is_owed,
                             is_only_archived: !is_owed,
                         };
-                        self.rows.insert((row.account.clone(), *id), kept);
+                        self.rows.insert((row.account.clone(), *id), info);
                     }
                 }
                 appended
             }
-            Change::Confirm(account, rows) => {
-                now(self.log.confirm(account, rows.clone()));
+            JournalEntry::Confirm(account, rows) => {
+                ready(self.log.confirm(account, rows.clone()));
                 for row in rows {
-                    let kept = self.rows.entry((account.clone(), *row));
-                    kept.and_modify(|kept| kept.is_owed = false);
+                    let info = self.rows.entry((account.clone(), *row));
+                    info.and_modify(|info| info.is_owed = false);
                 }
                 Vec::new()
             }
@@ -160,7 +160,7 @@ impl State {
     }
 }
 
-/// The log in memory answers at once.
-fn now<T, E: std::fmt::Debug>(answer: impl Future<Output = Result<T, E>>) -> T {
+/// Unwraps a future of the in-memory log, which is always ready.
+fn ready<T, E: std::fmt::Debug>(answer: impl Future<Output = Result<T, E>>) -> T {
     answer.now_or_never().unwrap().unwrap()
 }

@@ -1,8 +1,8 @@
-//! What befalls a world, counted: a simulation in which nothing happens shows nothing.
+//! Coverage counters for faults and races. A run without any proves nothing.
 
 use std::collections::BTreeMap;
 
-/// Something that is hard to get right.
+/// A fault or race that the server must handle and that the simulation must cover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Hazard {
     Crash,
@@ -18,7 +18,7 @@ pub(crate) enum Hazard {
     ReadWaitedForConfirmation,
     SeveralAppends,
     AppendFailed,
-    FailedAppendWasMade,
+    FailedAppendTookEffect,
     ReadFailed,
     LoadFailed,
     StoreHung,
@@ -38,32 +38,32 @@ pub(crate) enum Hazard {
     ReplayedWithDelay,
     CarbonCopy,
     SilentClient,
-    QueueOfSessionFull,
-    QueueOfHomeFull,
+    SessionQueueFull,
+    HomeQueueFull,
     OfflineQueueFull,
     ResourceTaken,
     HandedWhileBinding,
     MessageForNegativePriority,
     RowHandedToSeveral,
-    HomeLetGo,
-    ClientCalled,
-    MessageWaitsForClientAway,
+    HomeRestarted,
+    PushSent,
+    QueuedForDetachedClient,
     // Several nodes.
     HomeMoved,
     HomeRebuilt,
-    HomeFencedOffBeforeItBegan,
+    HomeFencedAtStart,
     AppendFencedOff,
     WriteFencedOff,
-    Returned,
-    TakenBack,
-    QueueOfNodeFull,
-    ConnectionOfNodesBroke,
+    StanzasReturned,
+    UnsettledTakenBack,
+    PeerQueueFull,
+    PeerConnectionBroke,
     ProposedTwice,
     SessionMoved,
     ResumedOnAnotherNode,
     NodeReplacedAtOnce,
-    NodeGivenUp,
-    NodeCutOff,
+    NodeDeclaredDead,
+    NodePartitioned,
     NodeFrozen,
     NodeDrained,
     AllNodesRestarted,
@@ -71,14 +71,14 @@ pub(crate) enum Hazard {
     SlowNameResolution,
     // Services.
     ServiceHomeRecalled,
-    RoomMessageHeard,
+    RoomMessageRead,
     NotificationRead,
     SentToRemoteDomain,
     SentToComponent,
 }
 
-/// Each hazard, and how often it must happen at least in ten thousand runs.
-pub(crate) const LEAST: &[(Hazard, u64)] = &[
+/// Minimum number of occurrences of each hazard in ten thousand runs.
+pub(crate) const MIN_OCCURRENCES: &[(Hazard, u64)] = &[
     (Hazard::Crash, 5000),
     (Hazard::CrashWithAppendUnanswered, 1000),
     (Hazard::UnansweredAppendSurvived, 500),
@@ -92,7 +92,7 @@ pub(crate) const LEAST: &[(Hazard, u64)] = &[
     (Hazard::ReadWaitedForConfirmation, 10),
     (Hazard::SeveralAppends, 1000),
     (Hazard::AppendFailed, 1000),
-    (Hazard::FailedAppendWasMade, 500),
+    (Hazard::FailedAppendTookEffect, 500),
     (Hazard::ReadFailed, 100),
     (Hazard::LoadFailed, 100),
     (Hazard::StoreHung, 100),
@@ -112,48 +112,48 @@ pub(crate) const LEAST: &[(Hazard, u64)] = &[
     (Hazard::ReplayedWithDelay, 10000),
     (Hazard::CarbonCopy, 10000),
     (Hazard::SilentClient, 100),
-    (Hazard::QueueOfSessionFull, 100),
-    (Hazard::QueueOfHomeFull, 100),
+    (Hazard::SessionQueueFull, 100),
+    (Hazard::HomeQueueFull, 100),
     (Hazard::OfflineQueueFull, 100),
     (Hazard::ResourceTaken, 500),
     (Hazard::HandedWhileBinding, 20),
     (Hazard::MessageForNegativePriority, 1000),
     (Hazard::RowHandedToSeveral, 1000),
-    (Hazard::HomeLetGo, 50),
-    (Hazard::ClientCalled, 10000),
-    (Hazard::MessageWaitsForClientAway, 1000),
+    (Hazard::HomeRestarted, 50),
+    (Hazard::PushSent, 10000),
+    (Hazard::QueuedForDetachedClient, 1000),
     (Hazard::HomeMoved, 1000),
     (Hazard::HomeRebuilt, 1000),
-    (Hazard::HomeFencedOffBeforeItBegan, 10),
+    (Hazard::HomeFencedAtStart, 10),
     (Hazard::AppendFencedOff, 10),
-    (Hazard::Returned, 100),
-    (Hazard::TakenBack, 500),
-    (Hazard::QueueOfNodeFull, 10),
-    (Hazard::ConnectionOfNodesBroke, 1000),
+    (Hazard::StanzasReturned, 100),
+    (Hazard::UnsettledTakenBack, 500),
+    (Hazard::PeerQueueFull, 10),
+    (Hazard::PeerConnectionBroke, 1000),
     (Hazard::ProposedTwice, 1000),
     (Hazard::SessionMoved, 500),
     (Hazard::ResumedOnAnotherNode, 500),
     (Hazard::NodeReplacedAtOnce, 500),
-    (Hazard::NodeGivenUp, 500),
-    (Hazard::NodeCutOff, 250),
+    (Hazard::NodeDeclaredDead, 500),
+    (Hazard::NodePartitioned, 250),
     (Hazard::NodeFrozen, 250),
     (Hazard::NodeDrained, 500),
     (Hazard::AllNodesRestarted, 500),
     (Hazard::SessionRestored, 1000),
     (Hazard::SlowNameResolution, 500),
     (Hazard::ServiceHomeRecalled, 50),
-    (Hazard::RoomMessageHeard, 10000),
+    (Hazard::RoomMessageRead, 10000),
     (Hazard::NotificationRead, 5000),
     (Hazard::SentToRemoteDomain, 2500),
     (Hazard::SentToComponent, 2500),
 ];
 
-/// How often each happened.
+/// Number of occurrences of each hazard.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Hazards(BTreeMap<Hazard, u64>);
+pub(crate) struct HazardCounts(BTreeMap<Hazard, u64>);
 
-impl Hazards {
-    pub(crate) fn met(&mut self, hazard: Hazard) {
+impl HazardCounts {
+    pub(crate) fn record(&mut self, hazard: Hazard) {
         self.times(hazard, 1);
     }
 

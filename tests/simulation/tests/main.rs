@@ -1,36 +1,36 @@
-//! The simulation: the server's own homes and sessions on one thread and a paused clock, in a world where chance decides what
-//! clients do and what goes wrong. The server's promises must hold all the while. One seed is one history.
+//! Deterministic simulation: the server's own homes and sessions on one thread with a paused clock.
 //!
-//! `SIMULATION_SEED=N` plays one run and prints what happened. `SIMULATION_SEEDS=N` plays that many, from `SIMULATION_FIRST` on.
+//! A seed decides what clients do and which faults occur, so one seed is one run. The server's guarantees must hold
+//! throughout. `SIMULATION_SEED=N` executes one run and prints its events. `SIMULATION_SEEDS=N` executes that many
+//! runs, starting at `SIMULATION_FIRST`.
 //!
-//! * [`world`]: clients, what they do, and what befalls them
-//! * [`node`]: a process, with the server's parts in it. What these tell each other passes through wrappers: there the promises
-//!   hear it, and there mistakes are made
-//! * [`disk`]: the log, which outlives processes
-//! * [`promises`]: what must hold
-//! * [`scenarios`]: scripted runs for faults that a seed once found
-//! * [`cluster`]: what joins several nodes
+//! * [`simulator`]: drives the clients and injects faults
+//! * [`node`]: a server process. Wrappers around its ports report to the checker and implement the mutants
+//! * [`disk`]: the message log, which outlives processes
+//! * [`promises`]: the checker of the guarantees
+//! * [`scenarios`]: scripted regression tests for bugs that a seed once found
+//! * [`cluster`]: models of consensus and of the network between nodes
 //!
-//! Half of the histories have one node, the others two or three, which share the stores.
+//! Half of the runs have one node. The others have two or three, which share the stores.
 
 #![cfg(test)]
 
-mod calls;
+mod push;
 mod client;
 mod cluster;
 mod connection;
 mod disk;
 mod hazard;
-mod history;
-mod mistake;
+mod context;
+mod mutant;
 mod node;
 mod promises;
 mod random;
-mod reading;
+mod inspect;
 mod scenarios;
 mod setup;
 mod stanzas;
-mod world;
+mod simulator;
 
 use std::ops::Range;
 use std::thread;
@@ -38,137 +38,137 @@ use std::thread;
 use actix_rt::System;
 use tokio::runtime::Builder;
 
-use crate::hazard::{Hazards, LEAST};
-use crate::history::History;
-use crate::mistake::Mistake;
+use crate::hazard::{HazardCounts, MIN_OCCURRENCES};
+use crate::context::RunContext;
+use crate::mutant::Mutant;
 use crate::setup::Setup;
-use crate::world::World;
+use crate::simulator::Simulator;
 
-/// Histories in each run of the tests.
-const SEEDS: u64 = 5_000;
+/// Default number of generated runs.
+const DEFAULT_RUNS: u64 = 5_000;
 
-/// In as many histories each mistake has to be found.
-const ENOUGH: u64 = 2500;
+/// Each mutant must be detected within this many runs.
+const MAX_RUNS_PER_MUTANT: u64 = 2500;
 
-/// As many are played twice.
-const TWICE: u64 = 100;
+/// Number of seeds that are executed twice to check determinism.
+const DETERMINISM_RUNS: u64 = 100;
 
-/// What came of a history.
+/// Result of one run.
 #[derive(Debug, PartialEq, Eq)]
-struct Outcome {
-    /// The promise that was broken.
-    broken: Option<String>,
-    hazards: Hazards,
+struct RunOutcome {
+    /// The first guarantee that was violated.
+    violation: Option<String>,
+    hazards: HazardCounts,
     trace: u64,
 }
 
-/// Plays a generated run.
-fn play(seed: u64, mistake: Option<Mistake>, is_noted: bool) -> Outcome {
-    run(seed, Setup::of(seed), mistake, is_noted, World::generate)
+/// Executes a generated run.
+fn run_seed(seed: u64, mutant: Option<Mutant>, is_verbose: bool) -> RunOutcome {
+    run(seed, Setup::of(seed), mutant, is_verbose, Simulator::generate)
 }
 
-/// Plays a script and then the end of a run on this thread, on which time passes when there is nothing else to do.
+/// Executes a script and the final checks on this thread. The clock advances only when all tasks are idle.
 fn run(
     seed: u64,
     setup: Setup,
-    mistake: Option<Mistake>,
-    is_noted: bool,
-    script: impl AsyncFnOnce(&mut World),
-) -> Outcome {
-    let history = History::new(seed, setup, mistake);
-    history.promises().has_failed = setup.is_narrow;
-    history.promises().is_noted = is_noted;
+    mutant: Option<Mutant>,
+    is_verbose: bool,
+    script: impl AsyncFnOnce(&mut Simulator),
+) -> RunOutcome {
+    let context = RunContext::new(seed, setup, mutant);
+    context.checker().has_failed = setup.has_short_queues;
+    context.checker().is_verbose = is_verbose;
     let runtime = || {
         let mut runtime = Builder::new_current_thread();
         runtime.enable_time().start_paused(true).build().unwrap()
     };
     System::with_tokio_rt(runtime).block_on(async {
-        let mut world = World::new(seed, &history).await;
-        script(&mut world).await;
-        world.end().await;
+        let mut sim = Simulator::new(seed, &context).await;
+        script(&mut sim).await;
+        sim.end().await;
     });
-    let mut promises = history.promises();
-    let broken = promises.broken.take();
-    Outcome {
-        broken: broken.map(|broken| format!("seed {seed}: {broken}")),
-        hazards: history.hazards(),
-        trace: promises.trace,
+    let mut checker = context.checker();
+    let violation = checker.violation.take();
+    RunOutcome {
+        violation: violation.map(|violation| format!("seed {seed}: {violation}")),
+        hazards: context.hazards(),
+        trace: checker.trace,
     }
 }
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "whoever replays a history says which"
+    reason = "the developer selects the seeds through the environment"
 )]
-fn setting(name: &str) -> Option<u64> {
+fn env_number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Plays these histories, on two threads.
-fn play_all(seeds: &Range<u64>) -> (Vec<String>, Hazards) {
+/// Executes the runs of these seeds on two threads.
+fn run_seeds(seeds: &Range<u64>) -> (Vec<String>, HazardCounts) {
     let part = |first: usize| {
-        let (mut broken, mut hazards) = (Vec::new(), Hazards::default());
+        let (mut violations, mut hazards) = (Vec::new(), HazardCounts::default());
         for seed in seeds.clone().skip(first).step_by(2) {
-            let outcome = play(seed, None, false);
-            broken.extend(outcome.broken);
+            let outcome = run_seed(seed, None, false);
+            violations.extend(outcome.violation);
             hazards.add(&outcome.hazards);
         }
-        (broken, hazards)
+        (violations, hazards)
     };
     thread::scope(|scope| {
         let other = scope.spawn(|| part(1));
-        let (mut broken, mut hazards) = part(0);
-        let (more, met) = other.join().unwrap();
-        broken.extend(more);
-        hazards.add(&met);
-        (broken, hazards)
+        let (mut violations, mut hazards) = part(0);
+        let (more, more_hazards) = other.join().unwrap();
+        violations.extend(more);
+        hazards.add(&more_hazards);
+        (violations, hazards)
     })
 }
 
 #[test]
 fn every_promise_holds_whatever_happens() {
-    if let Some(seed) = setting("SIMULATION_SEED") {
-        return assert_eq!(play(seed, None, true).broken, None);
+    if let Some(seed) = env_number("SIMULATION_SEED") {
+        return assert_eq!(run_seed(seed, None, true).violation, None);
     }
-    let first = setting("SIMULATION_FIRST").unwrap_or(0);
-    let seeds = setting("SIMULATION_SEEDS").unwrap_or(SEEDS);
-    let (broken, hazards) = play_all(&(first..first + seeds));
+    let first = env_number("SIMULATION_FIRST").unwrap_or(0);
+    let seeds = env_number("SIMULATION_SEEDS").unwrap_or(DEFAULT_RUNS);
+    let (violations, hazards) = run_seeds(&(first..first + seeds));
     let mut rare = Vec::new();
-    for (hazard, least) in LEAST {
+    for (hazard, least) in MIN_OCCURRENCES {
         let (times, least) = (hazards.of(*hazard), least * seeds / 10_000);
         println!("{times:>9}  {hazard:?}, at least {least}");
         if times < least {
             rare.push(*hazard);
         }
     }
-    for broken in &broken {
-        println!("{broken}");
+    for violation in &violations {
+        println!("{violation}");
     }
     assert!(
-        broken.is_empty(),
-        "{} of {seeds} histories broke a promise; SIMULATION_SEED=N replays one: {}",
-        broken.len(),
-        broken[0]
+        violations.is_empty(),
+        "{} of {seeds} runs violated a guarantee; SIMULATION_SEED=N replays one: {}",
+        violations.len(),
+        violations[0]
     );
-    assert!(rare.is_empty(), "these happened too seldom: {rare:?}");
+    assert!(rare.is_empty(), "hazards that were too rare: {rare:?}");
 }
 
 #[test]
 fn every_mistake_is_found() {
     let find =
-        |mistake: Mistake| (0..ENOUGH).find_map(|seed| play(seed, Some(mistake), false).broken);
-    let missed = mistake::ALL.iter().filter(|mistake| {
-        let found = find(**mistake);
-        println!("{mistake:?}: {found:?}");
+        |mutant: Mutant| (0..MAX_RUNS_PER_MUTANT).find_map(|seed| run_seed(seed, Some(mutant), false).violation);
+    let missed = mutant::ALL.iter().filter(|mutant| {
+        let found = find(**mutant);
+        println!("{mutant:?}: {found:?}");
         found.is_none()
     });
     let missed: Vec<_> = missed.collect();
-    assert!(missed.is_empty(), "nobody finds {missed:?}");
+    assert!(missed.is_empty(), "undetected mutants: {missed:?}");
 }
 
 #[test]
 fn one_seed_is_one_history() {
-    let seeds = 0..setting("SIMULATION_SEEDS").unwrap_or(TWICE);
-    let differ = seeds.filter(|seed| play(*seed, None, false) != play(*seed, None, false));
+    let seeds = 0..env_number("SIMULATION_SEEDS").unwrap_or(DETERMINISM_RUNS);
+    let differ = seeds.filter(|seed| run_seed(*seed, None, false) != run_seed(*seed, None, false));
     assert_eq!(differ.collect::<Vec<_>>(), [0; 0]);
 }

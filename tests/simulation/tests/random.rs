@@ -1,6 +1,6 @@
-//! Numbers that look random and follow from a seed (SplitMix64).
+//! Seeded pseudo-random numbers (`SplitMix64`).
 
-/// A source of numbers.
+/// Deterministic random number generator.
 #[derive(Debug)]
 pub(crate) struct Random(u64);
 
@@ -9,7 +9,7 @@ impl Random {
         Self(seed.wrapping_mul(0xd129_0d3b_3c4f_5a69))
     }
 
-    /// Numbers of their own for each subject.
+    /// Creates an independent generator for each purpose and subject.
     pub(crate) fn of(seed: u64, what: &str, subject: &str) -> Self {
         let bytes = what.bytes().chain(subject.bytes());
         // FNV-1a
@@ -26,17 +26,17 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `end`, which is not 0.
+    /// Returns a number below `end`, which must not be 0.
     pub(crate) fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.next() % end as u64).unwrap()
     }
 
-    /// True in so many of 1000 cases.
+    /// Returns true with a probability of `of_thousand` in 1000.
     pub(crate) fn happens(&mut self, of_thousand: usize) -> bool {
         self.below(1000) < of_thousand
     }
 
-    /// One of these.
+    /// Picks a random element.
     pub(crate) fn pick<T: Copy>(&mut self, among: &[T]) -> T {
         among[self.below(among.len())]
     }

@@ -28,7 +28,7 @@ fn pubsub(kind: IqType, id: String, request: &str) -> Stanza {
     iq.with_payload(Element::parse_str(&xml).unwrap())
 }
 
-/// Creates the node to which everybody may publish.
+/// Builds the request that creates a pubsub node with an open publish model.
 pub(crate) fn create_node() -> Stanza {
     let fields = [
         ("FORM_TYPE", "http://jabber.org/protocol/pubsub#node_config"),

@@ -1,4 +1,4 @@
-//! A run of a node: its table, which lags behind the log, and what it adds there.
+//! One process of a cluster member: its routing table, which lags behind the log, and its proposals.
 
 use std::sync::Arc;
 
@@ -10,51 +10,51 @@ use rookery_lifecycle::TaskScope;
 use rookery_routing::{Answer, Command, MemberId, RunId, Table};
 use tokio::sync::mpsc;
 
-use super::agreed::{Agreed, Count, VERSIONS, address};
+use super::consensus::{ConsensusLog, Watermark, VERSIONS, address};
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::node::Life;
+use crate::context::RunContext;
+use crate::node::NodeProcess;
 
-/// A run of a node.
+/// A node process as a follower of the consensus log.
 #[derive(Debug)]
 pub(super) struct Member {
-    history: Arc<History>,
-    life: Arc<Life>,
-    agreed: Arc<Agreed>,
+    context: Arc<RunContext>,
+    process: Arc<NodeProcess>,
+    consensus: Arc<ConsensusLog>,
     node: usize,
     pub(super) run: RunId,
     pub(super) table: Arc<Table>,
-    applied: Count,
+    applied: Watermark,
 }
 
 // === impl Member ===
 
 impl Member {
-    /// A run registers, and knows what was agreed on before.
+    /// Registers a new process and applies all entries committed so far.
     pub(super) fn register(
-        history: &Arc<History>,
-        agreed: &Arc<Agreed>,
-        life: &Arc<Life>,
+        context: &Arc<RunContext>,
+        consensus: &Arc<ConsensusLog>,
+        process: &Arc<NodeProcess>,
         (node, id): (usize, MemberId),
     ) -> Arc<Self> {
-        let (length, answer) = agreed.add(Command::Register {
+        let (length, answer) = consensus.add(Command::Register {
             member: id,
-            nonce: agreed.all().len() as u64,
+            nonce: consensus.all().len() as u64,
             address: address(node),
             versions: VERSIONS,
         });
         let Answer::Registered(run) = answer else {
             panic!("{answer:?}");
         };
-        let (table, applied) = (Table::new(), Count::default());
-        for (index, command) in (1..).zip(agreed.all()) {
+        let (table, applied) = (Table::new(), Watermark::default());
+        for (index, command) in (1..).zip(consensus.all()) {
             table.apply(index, command, &mut Vec::new());
         }
         applied.set(length);
         Arc::new(Self {
-            history: Arc::clone(history),
-            life: Arc::clone(life),
-            agreed: Arc::clone(agreed),
+            context: Arc::clone(context),
+            process: Arc::clone(process),
+            consensus: Arc::clone(consensus),
             node,
             run,
             table: Arc::new(table),
@@ -69,7 +69,7 @@ impl Member {
         let member = Arc::clone(self);
         let delay = async move {
             while let Some(applied) = unhandled.recv().await {
-                member.history.pause("events", member.node).await;
+                member.context.pause("events", member.node).await;
                 delayed.send(applied).await.unwrap();
             }
         };
@@ -79,14 +79,14 @@ impl Member {
         events
     }
 
-    /// Applies what is agreed on, sooner or later.
-    #[expect(clippy::infinite_loop, reason = "it ends with the history")]
+    /// Applies committed entries after a random delay.
+    #[expect(clippy::infinite_loop, reason = "it ends with the run")]
     async fn follow(self: Arc<Self>, applied: mpsc::Sender<AppliedEntry>) {
         loop {
             let index = self.applied.get() + 1;
-            let command = self.agreed.entry(index).await;
-            self.history.pause("log", self.node).await;
-            self.life.is_reached().await;
+            let command = self.consensus.entry(index).await;
+            self.context.pause("log", self.node).await;
+            self.process.until_reachable().await;
             let mut events = Vec::new();
             self.table.apply(index as u64, command, &mut events);
             if !events.is_empty() {
@@ -101,19 +101,19 @@ impl Member {
 impl ReplicatedLog for Member {
     fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>> {
         async move {
-            self.history.pause("proposal", self.node).await;
-            self.life.is_reached().await;
-            let (mut index, mut answer) = self.agreed.add(command.clone());
+            self.context.pause("proposal", self.node).await;
+            self.process.until_reachable().await;
+            let (mut index, mut answer) = self.consensus.add(command.clone());
             let once_in_ten = |what| {
-                let chance = |chance: &mut crate::random::Random| chance.happens(100);
-                self.history.node_chance(what, self.node, chance)
+                let rng = |rng: &mut crate::random::Random| rng.happens(100);
+                self.context.with_node_rng(what, self.node, rng)
             };
             if once_in_ten("lost answer") {
-                // The answer is lost, and it is proposed once more.
-                self.history.met(Hazard::ProposedTwice);
-                self.history.pause("proposal", self.node).await;
-                self.life.is_reached().await;
-                (index, answer) = self.agreed.add(command.clone());
+                // The answer is lost, so the command is proposed again.
+                self.context.record(Hazard::ProposedTwice);
+                self.context.pause("proposal", self.node).await;
+                self.process.until_reachable().await;
+                (index, answer) = self.consensus.add(command.clone());
             }
             self.applied.reaches(index).await;
             Ok(answer)

@@ -1,7 +1,8 @@
-//! What joins several nodes: the log that they agree on, and the network between them. The rest is the server's own
-//! (`rookery_cluster`).
+//! Models of the consensus log and of the network between nodes.
+//!
+//! All other cluster code is the server's own (`rookery_cluster`).
 
-mod agreed;
+mod consensus;
 mod member;
 mod network;
 
@@ -19,25 +20,25 @@ use rookery_stanza::BareJid;
 use rookery_telemetry::Registry;
 use tokio::sync::mpsc;
 
-use agreed::Agreed;
+use consensus::ConsensusLog;
 use member::Member;
 use network::{Endpoint, Network};
 
-use crate::history::History;
-use crate::node::Life;
+use crate::context::RunContext;
+use crate::node::NodeProcess;
 
-/// What outlives the runs of nodes.
+/// Cluster state that outlives node processes.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    history: Arc<History>,
-    agreed: Arc<Agreed>,
+    context: Arc<RunContext>,
+    consensus: Arc<ConsensusLog>,
     network: Arc<Network>,
     members: Vec<MemberId>,
 }
 
-/// A run of a node, among the others.
+/// A node process's handle to the cluster.
 #[derive(Debug)]
-pub(crate) struct Joined {
+pub(crate) struct ClusterHandle {
     pub(crate) view: Arc<ClusterView>,
     events: Mutex<Option<mpsc::Receiver<AppliedEntry>>>,
     member: Arc<Member>,
@@ -46,31 +47,31 @@ pub(crate) struct Joined {
 // === impl Cluster ===
 
 impl Cluster {
-    /// So many nodes have been admitted. None runs.
-    pub(crate) fn new(history: &Arc<History>, nodes: usize) -> Arc<Self> {
-        let agreed = Arc::<Agreed>::default();
-        let members = (0..nodes).map(|node| agreed.admit(node)).collect();
+    /// Creates a cluster with `nodes` admitted members, none of them running.
+    pub(crate) fn new(context: &Arc<RunContext>, nodes: usize) -> Arc<Self> {
+        let consensus = Arc::<ConsensusLog>::default();
+        let members = (0..nodes).map(|node| consensus.admit(node)).collect();
         Arc::new(Self {
-            history: Arc::clone(history),
-            agreed,
+            context: Arc::clone(context),
+            consensus,
             network: Arc::default(),
             members,
         })
     }
 
-    /// A run of a node begins; its former one is over.
+    /// Registers a new process of a node, which replaces its former one.
     pub(crate) fn join(
         &self,
         node: usize,
-        life: &Arc<Life>,
+        process: &Arc<NodeProcess>,
         registry: &Registry,
         scope: &TaskScope,
-    ) -> Joined {
+    ) -> ClusterHandle {
         let id = self.members[node];
-        let member = Member::register(&self.history, &self.agreed, life, (node, id));
+        let member = Member::register(&self.context, &self.consensus, process, (node, id));
         let (run, table) = (member.run, Arc::clone(&member.table));
-        let peers = self.network.of(&self.history, life, node, run);
-        let settings = if self.history.setup.is_narrow {
+        let peers = self.network.of(&self.context, process, node, run);
+        let settings = if self.context.setup.has_short_queues {
             QueueLimits {
                 messages: 40,
                 ..QueueLimits::default()
@@ -87,7 +88,7 @@ impl Cluster {
         );
         let exit = SessionsService::default();
         let endpoint = Endpoint {
-            life: Arc::clone(life),
+            process: Arc::clone(process),
             forwarder: forwarder.clone(),
             exit: exit.clone(),
         };
@@ -104,28 +105,28 @@ impl Cluster {
             peers,
             exit,
         });
-        Joined {
+        ClusterHandle {
             view,
             events: Mutex::new(Some(events)),
             member,
         }
     }
 
-    /// The others have given up the run that a node had, if that has not been replaced.
-    pub(crate) fn give_up(&self, node: usize, joined: &Joined) {
-        self.history
-            .promises()
-            .note(|| format!("node {node} is given up"));
-        self.agreed.add(Command::Down(joined.member.run));
+    /// Declares a node's process dead, unless a newer one has replaced it.
+    pub(crate) fn declare_dead(&self, node: usize, joined: &ClusterHandle) {
+        self.context
+            .checker()
+            .log_event(|| format!("node {node} is declared dead"));
+        self.consensus.add(Command::Down(joined.member.run));
     }
 
-    /// The sessions of an account that the agreed table has on living nodes.
+    /// Returns the sessions of an account that the leader's routing table lists on live nodes.
     pub(crate) fn sessions(&self, account: &BareJid) -> Vec<SessionId> {
-        let routes = self.agreed.table.routes(account).into_iter();
+        let routes = self.consensus.table.routes(account).into_iter();
         routes.map(|route| route.place.session).collect()
     }
 
-    /// A node takes what is new, or does not any more.
+    /// Marks a node as serving or draining.
     pub(crate) fn serve(&self, node: usize, serves: bool) {
         let id = self.members[node];
         let command = if serves {
@@ -133,14 +134,14 @@ impl Cluster {
         } else {
             Command::Drain(id)
         };
-        self.agreed.add(command);
+        self.consensus.add(command);
     }
 }
 
-// === impl Joined ===
+// === impl ClusterHandle ===
 
-impl Joined {
-    /// The homes of the node take part.
+impl ClusterHandle {
+    /// Connects the node's homes and services to the cluster.
     pub(crate) fn open(
         &self,
         homes: Arc<dyn ClusterHandler>,
@@ -152,11 +153,11 @@ impl Joined {
         opened.unwrap();
     }
 
-    /// The other nodes, as the sessions of this one see them.
+    /// Returns the interface through which this node's sessions reach other nodes.
     pub(crate) fn peer_sessions(&self) -> PeerSessions {
         PeerSessions::new(Arc::clone(&self.view))
     }
 }
 
-/// What happens when somebody wants the resource of another session.
-pub(crate) const CONTEST: ConflictPolicy = ConflictPolicy::Displace;
+/// Policy for a bind request whose resource another session holds.
+pub(crate) const CONFLICT_POLICY: ConflictPolicy = ConflictPolicy::Displace;

@@ -1,5 +1,6 @@
-//! The network between the nodes. What a node says takes its time, connections break, and who is cut off or dead hears nothing
-//! and says nothing.
+//! Simulated network between nodes, with latency and broken connections.
+//!
+//! A partitioned or dead node neither sends nor receives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,32 +18,32 @@ use rookery_wire::sessions::{GiveRequest, GiveResponse, TakeRequest};
 use tokio::time::timeout;
 use tonic::Status;
 
-use super::agreed::address;
+use super::consensus::address;
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::node::Life;
+use crate::context::RunContext;
+use crate::node::NodeProcess;
 
-/// Who is where.
+/// Endpoints by cluster address.
 #[derive(Debug, Default)]
 pub(super) struct Network(Mutex<BTreeMap<Arc<str>, Endpoint>>);
 
-/// The newest run of a node, as others reach it.
+/// The receiving side of a node's newest process.
 #[derive(Clone, Debug)]
 pub(super) struct Endpoint {
-    pub(super) life: Arc<Life>,
+    pub(super) process: Arc<NodeProcess>,
     pub(super) forwarder: Forwarder,
     pub(super) exit: SessionsService,
 }
 
-/// The others, as a run of a node reaches them.
+/// A node process's client for calls to other nodes.
 #[derive(Clone, Debug)]
-pub(super) struct Peers {
-    history: Arc<History>,
+pub(super) struct SimulatedPeers {
+    context: Arc<RunContext>,
     network: Arc<Network>,
-    life: Arc<Life>,
+    process: Arc<NodeProcess>,
     node: usize,
     caller: Caller,
-    /// The addresses that this run has resolved.
+    /// The addresses that this process has resolved.
     resolved: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -55,15 +56,15 @@ impl Network {
 
     pub(super) fn of(
         self: &Arc<Self>,
-        history: &Arc<History>,
-        life: &Arc<Life>,
+        context: &Arc<RunContext>,
+        process: &Arc<NodeProcess>,
         node: usize,
         run: RunId,
-    ) -> Arc<Peers> {
-        Arc::new(Peers {
-            history: Arc::clone(history),
+    ) -> Arc<SimulatedPeers> {
+        Arc::new(SimulatedPeers {
+            context: Arc::clone(context),
             network: Arc::clone(self),
-            life: Arc::clone(life),
+            process: Arc::clone(process),
             node,
             resolved: Arc::default(),
             caller: Caller {
@@ -76,59 +77,59 @@ impl Network {
     }
 }
 
-// === impl Peers ===
+// === impl SimulatedPeers ===
 
-impl Peers {
-    /// The node at an address, when something has got there.
+impl SimulatedPeers {
+    /// Resolves an address and waits until a request has reached its node.
     async fn reach(&self, address: &str) -> Endpoint {
         if !self.resolved.lock().contains(address) {
-            self.history.resolve(self.node, 1500).await;
+            self.context.resolve(self.node, 1500).await;
             self.resolved.lock().insert(address.to_owned());
         }
-        let there = self.network.0.lock()[address].clone();
-        self.pass(&there.life).await;
-        there
+        let remote = self.network.0.lock()[address].clone();
+        self.transmit(&remote.process).await;
+        remote
     }
 
-    /// Something is on its way between this node and another one.
-    async fn pass(&self, there: &Life) {
-        self.history.pause("network", self.node).await;
-        self.life.is_reached().await;
-        there.is_reached().await;
+    /// Waits for the network latency, and until both nodes are reachable.
+    async fn transmit(&self, remote: &NodeProcess) {
+        self.context.pause("network", self.node).await;
+        self.process.until_reachable().await;
+        remote.until_reachable().await;
     }
 
     fn breaks(&self) -> bool {
-        let breaks = (self.history).node_chance("break", self.node, |chance| chance.happens(20));
+        let breaks = (self.context).with_node_rng("break", self.node, |rng| rng.happens(20));
         if breaks {
-            self.history.met(Hazard::ConnectionOfNodesBroke);
+            self.context.record(Hazard::PeerConnectionBroke);
         }
         breaks
     }
 
-    /// Peer messages on their way, until the connection breaks.
+    /// Delays each batch of peer messages, and breaks the connection at random.
     fn messages(
         self,
-        there: Endpoint,
+        remote: Endpoint,
         messages: BoxStream<'static, Batch>,
     ) -> BoxStream<'static, Result<Batch, Status>> {
-        stream::unfold(Some((self, there, messages)), |state| async {
-            let (peers, there, mut messages) = state?;
+        stream::unfold(Some((self, remote, messages)), |state| async {
+            let (peers, remote, mut messages) = state?;
             let batch = messages.next().await?;
-            peers.pass(&there.life).await;
+            peers.transmit(&remote.process).await;
             if peers.breaks() {
                 return Some((Err(broken()), None));
             }
-            Some((Ok(batch), Some((peers, there, messages))))
+            Some((Ok(batch), Some((peers, remote, messages))))
         })
         .boxed()
     }
 
-    /// What is said of them, on its way back.
-    fn answers(self, there: Endpoint, answers: ProgressStream) -> ProgressStream {
+    /// Delays the progress reports that the receiver sends back.
+    fn answers(self, remote: Endpoint, answers: ProgressStream) -> ProgressStream {
         let answers = answers.then(move |answer: Result<Progress, Status>| {
-            let (peers, there) = (self.clone(), there.clone());
+            let (peers, remote) = (self.clone(), remote.clone());
             async move {
-                peers.pass(&there.life).await;
+                peers.transmit(&remote.process).await;
                 answer
             }
         });
@@ -136,8 +137,8 @@ impl Peers {
     }
 }
 
-/// Nobody waits longer for an answer.
-fn in_time<T: 'static>(
+/// Fails a call that takes longer than 15 seconds.
+fn with_timeout<T: 'static>(
     answer: impl Future<Output = Result<T, Status>> + Send + 'static,
 ) -> BoxFuture<'static, Result<T, Status>> {
     async move {
@@ -151,7 +152,7 @@ fn broken() -> Status {
     Status::unavailable("the connection is broken")
 }
 
-impl PeerApi for Peers {
+impl PeerApi for SimulatedPeers {
     fn forward(
         &self,
         address: &str,
@@ -159,10 +160,10 @@ impl PeerApi for Peers {
     ) -> BoxFuture<'static, Result<ProgressStream, Status>> {
         let (peers, address) = (self.clone(), address.to_owned());
         async move {
-            let there = peers.reach(&address).await;
-            let messages = peers.clone().messages(there.clone(), messages);
-            let answers = there.forwarder.accept(&peers.caller, messages)?;
-            Ok(peers.answers(there, answers))
+            let remote = peers.reach(&address).await;
+            let messages = peers.clone().messages(remote.clone(), messages);
+            let answers = remote.forwarder.accept(&peers.caller, messages)?;
+            Ok(peers.answers(remote, answers))
         }
         .boxed()
     }
@@ -174,10 +175,10 @@ impl PeerApi for Peers {
         request: GiveRequest,
     ) -> BoxFuture<'static, Result<GiveResponse, Status>> {
         let (peers, address) = (self.clone(), address.to_owned());
-        in_time(async move {
-            let there = peers.reach(&address).await;
-            let given = there.exit.give(peers.caller.run_id, request).await;
-            peers.pass(&there.life).await;
+        with_timeout(async move {
+            let remote = peers.reach(&address).await;
+            let given = remote.exit.give(peers.caller.run_id, request).await;
+            peers.transmit(&remote.process).await;
             given
         })
     }
@@ -189,10 +190,10 @@ impl PeerApi for Peers {
         request: TakeRequest,
     ) -> BoxFuture<'static, Result<(), Status>> {
         let (peers, address) = (self.clone(), address.to_owned());
-        in_time(async move {
-            let there = peers.reach(&address).await;
-            let taken = there.exit.take(request);
-            peers.pass(&there.life).await;
+        with_timeout(async move {
+            let remote = peers.reach(&address).await;
+            let taken = remote.exit.take(request);
+            peers.transmit(&remote.process).await;
             taken
         })
     }

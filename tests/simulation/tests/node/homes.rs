@@ -1,4 +1,4 @@
-//! The way from sessions to the homes of their accounts. The promises hear what sessions say; then come the mistakes.
+//! Wrapper around the port from sessions to homes. It reports each call to the checker, then applies the mutants.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,101 +16,101 @@ use rookery_stanza::payload::client_state::ClientState;
 use rookery_stanza::{BareJid, Jid, Kind, RowId, Stanza};
 use tokio::time::Instant;
 
-use super::Life;
-use super::port::Port;
+use super::NodeProcess;
+use super::port::InstrumentedPort;
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::mistake::Mistake;
+use crate::context::RunContext;
+use crate::mutant::Mutant;
 use crate::promises::StreamId;
 
-/// The homes of a node, as its sessions see them.
+/// The `Homes` port that the sessions of a node call.
 #[derive(Clone)]
-pub(super) struct Homes {
-    pub(super) history: Arc<History>,
-    pub(super) life: Arc<Life>,
+pub(super) struct InstrumentedHomes {
+    pub(super) context: Arc<RunContext>,
+    pub(super) process: Arc<NodeProcess>,
     pub(super) disk: Arc<Disk>,
     pub(super) node: usize,
     inner: Arc<dyn rookery_delivery::Homes>,
-    planted: Arc<Planted>,
+    mutant_state: Arc<MutantState>,
 }
 
-/// What mistakes need to remember.
+/// State that the mutants keep between calls.
 #[derive(Default)]
-struct Planted {
-    /// What each session sent last, which others overtake.
+struct MutantState {
+    /// Each session's last batch, held back so that the next one overtakes it.
     overtaken: Mutex<BTreeMap<SessionId, (Vec<Stanza>, Permit)>>,
-    /// Credit that is never given back.
+    /// Permits that are never released.
     forgotten: Mutex<Vec<Permit>>,
-    /// The last request that each session was handed.
+    /// The last request delivered to each session.
     requests: Mutex<BTreeMap<SessionId, Delivery>>,
 }
 
-// === impl Homes ===
+// === impl InstrumentedHomes ===
 
-impl Homes {
+impl InstrumentedHomes {
     pub(super) fn new(
-        (history, node): (&Arc<History>, usize),
-        life: &Arc<Life>,
+        (context, node): (&Arc<RunContext>, usize),
+        process: &Arc<NodeProcess>,
         disk: &Arc<Disk>,
         inner: Arc<dyn rookery_delivery::Homes>,
     ) -> Self {
         Self {
-            history: Arc::clone(history),
-            life: Arc::clone(life),
+            context: Arc::clone(context),
+            process: Arc::clone(process),
             disk: Arc::clone(disk),
             node,
             inner,
-            planted: Arc::default(),
+            mutant_state: Arc::default(),
         }
     }
 
-    /// Whether the home has no room for what a session says now and then.
+    /// Decides at random, while faults are on, whether the home's queue is full.
     fn is_busy(&self, session: &SessionKey) -> bool {
         let account = session.jid.bare();
-        let is_busy = self.history.is_failing()
-            && (self.history).chance("busy", &account, |chance| chance.happens(60));
+        let is_busy = self.context.is_failing()
+            && (self.context).with_rng("busy", &account, |rng| rng.happens(60));
         if is_busy {
-            self.history.met(Hazard::QueueOfHomeFull);
+            self.context.record(Hazard::HomeQueueFull);
         }
         is_busy
     }
 
-    /// A session was handed a request.
+    /// Records a request that was delivered to a session.
     pub(super) fn asked(&self, session: SessionId, request: &Delivery) {
-        if self.history.has(Mistake::ForgetAnswer) {
-            let mut requests = self.planted.requests.lock();
+        if self.context.has(Mutant::ForgetAnswer) {
+            let mut requests = self.mutant_state.requests.lock();
             requests.insert(session, request.clone());
         }
     }
 
-    /// Makes the mistakes that there are about what a client sends.
-    fn plant(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &mut Permit) {
-        let history = &self.history;
+    /// Applies the mutants that affect a client's outgoing stanzas.
+    fn mutate(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &mut Permit) {
+        let context = &self.context;
         let is_message = |stanza: &Stanza| matches!(stanza.kind, Kind::Message(_));
         let account = session.jid.bare();
-        let is_now = || history.chance("mistake", &account, |chance| chance.happens(100));
-        if history.has(Mistake::CountTooEarly) {
-            *permit = nobodys();
+        let is_now = || context.with_rng("mistake", &account, |rng| rng.happens(100));
+        if context.has(Mutant::CountTooEarly) {
+            *permit = unowned_permit();
         }
-        if history.has(Mistake::ForgetToSettle) && is_now() {
-            self.planted.forgotten.lock().push(permit.clone());
+        if context.has(Mutant::ForgetToSettle) && is_now() {
+            self.mutant_state.forgotten.lock().push(permit.clone());
         }
-        if history.has(Mistake::DropMessage) && is_now() {
+        if context.has(Mutant::DropMessage) && is_now() {
             batch.retain(|stanza| !is_message(stanza));
         }
-        if history.has(Mistake::FullAddressFirst) {
+        if context.has(Mutant::FullAddressFirst) {
             let is_full = |stanza: &Stanza| stanza.to.as_ref().is_some_and(Jid::is_full);
             batch.sort_by_key(|stanza| !is_full(stanza));
         }
     }
 
-    /// What a session sent before follows now, and this may wait for what it sends next.
+    /// Applies `Mutant::Overtake`: holds back every other batch and sends it after the next one.
     fn overtake(&self, session: &SessionKey, batch: &mut Vec<Stanza>, permit: &Permit) {
-        if !self.history.has(Mistake::Overtake) {
+        if !self.context.has(Mutant::Overtake) {
             return;
         }
-        let mut overtaken = self.planted.overtaken.lock();
+        let mut overtaken = self.mutant_state.overtaken.lock();
         match overtaken.remove(&session.id) {
             Some((earlier, _)) => batch.extend(earlier),
             None => {
@@ -120,8 +120,8 @@ impl Homes {
     }
 }
 
-/// A permit that means nothing to anybody.
-fn nobodys() -> Permit {
+/// Creates a permit that belongs to no client's credit.
+fn unowned_permit() -> Permit {
     let load = Load {
         stanzas: 1,
         bytes: 1,
@@ -129,7 +129,7 @@ fn nobodys() -> Permit {
     Credit::new(load).take(load, Instant::now().into_std())
 }
 
-impl rookery_delivery::Homes for Homes {
+impl rookery_delivery::Homes for InstrumentedHomes {
     fn has_rooms(&self, domain: &str) -> bool {
         self.inner.has_rooms(domain)
     }
@@ -142,25 +142,25 @@ impl rookery_delivery::Homes for Homes {
         &self,
         mut request: BindRequest,
     ) -> BoxFuture<'static, Result<BoundResource, BindRefused>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return pending().boxed();
         }
         let resource = request.resource.as_deref().unwrap_or_default();
         let jid = request.account.with_resource(resource).unwrap();
         let (stream, carbons) = (StreamId(request.session.0), request.terms.carbons);
-        (self.history.promises()).binds(stream, (&jid, self.node), carbons);
+        (self.context.checker()).binds(stream, (&jid, self.node), carbons);
         let session = SessionKey {
             jid,
             id: request.session,
         };
-        request.port = Arc::new(Port::new((session, carbons), request.port, self.clone()));
+        request.port = Arc::new(InstrumentedPort::new((session, carbons), request.port, self.clone()));
         let bound = self.inner.bind(request);
-        let history = Arc::clone(&self.history);
-        let binding = Arc::clone(&self.life.binding);
+        let context = Arc::clone(&self.context);
+        let binding = Arc::clone(&self.process.binding);
         async move {
             let answer = bound.await;
             drop(binding);
-            history.promises().bound(stream, answer.is_ok());
+            context.checker().bound(stream, answer.is_ok());
             answer
         }
         .boxed()
@@ -171,7 +171,7 @@ impl rookery_delivery::Homes for Homes {
         session: &SessionKey,
         mut undelivered: Vec<Delivery>,
     ) -> Result<(), Overloaded<Vec<Delivery>>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
@@ -179,12 +179,12 @@ impl rookery_delivery::Homes for Homes {
         }
         let rows = undelivered.iter().filter_map(|one| one.custody.row());
         let rows: Vec<RowId> = rows.collect();
-        let hazards = self.history.promises().ends(StreamId(session.id.0), &rows);
-        self.history.met_all(hazards);
-        if self.history.has(Mistake::ForgetUndelivered) {
+        let hazards = self.context.checker().ends(StreamId(session.id.0), &rows);
+        self.context.record_all(hazards);
+        if self.context.has(Mutant::ForgetUndelivered) {
             undelivered.clear();
         }
-        let asked = self.planted.requests.lock().remove(&session.id);
+        let asked = self.mutant_state.requests.lock().remove(&session.id);
         undelivered.extend(asked);
         self.inner.unbind(session, undelivered)
     }
@@ -195,15 +195,15 @@ impl rookery_delivery::Homes for Homes {
         mut batch: Vec<Stanza>,
         mut permit: Permit,
     ) -> Result<(), Overloaded<Vec<Stanza>>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Ok(());
         }
         let is_busy = self.is_busy(session);
-        self.history.promises().submitted(&batch, is_busy);
+        self.context.checker().submitted(&batch, is_busy);
         if is_busy {
             return Err(Overloaded(batch));
         }
-        self.plant(session, &mut batch, &mut permit);
+        self.mutate(session, &mut batch, &mut permit);
         self.overtake(session, &mut batch, &permit);
         self.inner.submit(session, batch, permit)
     }
@@ -213,21 +213,21 @@ impl rookery_delivery::Homes for Homes {
         session: &SessionKey,
         rows: Vec<RowId>,
     ) -> Result<(), Overloaded<Vec<RowId>>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
             return Err(Overloaded(rows));
         }
-        self.history.promises().has(&session.jid, &rows);
+        self.context.checker().client_confirms(&session.jid, &rows);
         self.inner.confirmed(session, rows)
     }
 
     fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Ok(());
         }
-        (self.history.promises()).is_suspended(StreamId(session.id.0));
+        (self.context.checker()).is_suspended(StreamId(session.id.0));
         self.inner.suspend(session)
     }
 
@@ -236,44 +236,44 @@ impl rookery_delivery::Homes for Homes {
         session: &SessionKey,
         mut waiting: Vec<Delivery>,
     ) -> Result<(), Overloaded<Vec<Delivery>>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
             return Err(Overloaded(waiting));
         }
         if !waiting.is_empty() {
-            self.history.met(Hazard::MessageWaitsForClientAway);
+            self.context.record(Hazard::QueuedForDetachedClient);
         }
         let stream = StreamId(session.id.0);
-        self.history.promises().is_away((stream, self.node), true);
-        if self.history.has(Mistake::ForgetWhatWaits) {
+        self.context.checker().is_away((stream, self.node), true);
+        if self.context.has(Mutant::ForgetQueuedMessages) {
             waiting.clear();
         }
-        if self.history.has(Mistake::ForgetLoss) {
+        if self.context.has(Mutant::ForgetDisconnect) {
             return Ok(());
         }
         self.inner.detached(session, waiting)
     }
 
     fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Ok(());
         }
         if self.is_busy(session) {
             return Err(Overloaded(()));
         }
         let stream = StreamId(session.id.0);
-        self.history.promises().is_away((stream, self.node), false);
-        if self.history.has(Mistake::ForgetReturn) {
+        self.context.checker().is_away((stream, self.node), false);
+        if self.context.has(Mutant::ForgetReconnect) {
             return Ok(());
         }
         self.inner.connected(session, state)
     }
 }
 
-impl fmt::Debug for Homes {
+impl fmt::Debug for InstrumentedHomes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Homes").finish_non_exhaustive()
+        f.debug_struct("InstrumentedHomes").finish_non_exhaustive()
     }
 }

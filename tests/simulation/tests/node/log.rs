@@ -1,5 +1,7 @@
-//! The message log, for one node: what it asks for takes effect after a while and is answered after another, fails, or is
-//! not answered in time. What a killed node has asked for is done or is not.
+//! A node's message log, with injected latency, failures and hangs.
+//!
+//! An operation takes effect after one delay and returns after another. If the node is killed meanwhile, the
+//! operation may or may not take effect.
 
 use std::collections::BTreeMap;
 use std::future::pending;
@@ -17,62 +19,62 @@ use rookery_storage::message_log::{
 };
 use tokio::time::{Instant, sleep};
 
-use super::{HOST, Life};
+use super::{HOST, NodeProcess};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::mistake::Mistake;
-use crate::promises::Appending;
+use crate::context::RunContext;
+use crate::mutant::Mutant;
+use crate::promises::PendingRow;
 
-type Answer<T> = Result<T, StoreError>;
+type StoreReturn<T> = Result<T, StoreError>;
 
-/// What goes wrong with something that the store is asked for.
+/// The fault injected into one store operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum StoreFault {
     None,
-    /// It is not done, and fails.
+    /// The operation has no effect and returns an error.
     Fails,
-    /// It is done, and fails.
+    /// The operation takes effect but returns an error.
     FailsLate,
-    /// It is not done, and not answered in time.
+    /// The operation has no effect and times out.
     Hangs,
-    /// It is done, and not answered in time.
+    /// The operation takes effect but times out.
     HangsLate,
 }
 
-/// The log as a node sees it.
+/// A `MessageLog` on the shared disk that injects faults.
 #[derive(Debug)]
-pub(super) struct Log {
-    history: Arc<History>,
-    life: Arc<Life>,
+pub(super) struct FaultyLog {
+    context: Arc<RunContext>,
+    process: Arc<NodeProcess>,
     disk: Arc<Disk>,
-    /// Appends take effect in order: those of each room, and those of all accounts, which share batches.
-    turns: Mutex<BTreeMap<Option<BareJid>, Arc<tokio::sync::Mutex<()>>>>,
-    /// When the log last noted something for an account.
-    noted: Mutex<BTreeMap<BareJid, Instant>>,
+    /// Locks that order appends: one for each room, and one for all accounts, which share batches.
+    append_locks: Mutex<BTreeMap<Option<BareJid>, Arc<tokio::sync::Mutex<()>>>>,
+    /// When the log last stored a confirmation for each account.
+    confirmed_at: Mutex<BTreeMap<BareJid, Instant>>,
 }
 
-/// Messages whose append has not been answered. When nobody waits for the answer any more, that is as if it had failed.
-struct Unanswered<'a> {
-    history: &'a History,
-    rows: Vec<Appending>,
+/// An append that has not returned. If it is dropped, the checker treats the append as failed.
+struct PendingAppend<'a> {
+    context: &'a RunContext,
+    rows: Vec<PendingRow>,
     since: Instant,
 }
 
-// === impl Fault ===
+// === impl StoreFault ===
 
-impl Fault {
-    /// So long a home waits.
-    const PATIENCE: Duration = Duration::from_secs(15);
+impl StoreFault {
+    /// How long a home waits for the store.
+    const TIMEOUT: Duration = Duration::from_secs(15);
 
-    /// That is longer.
-    pub(super) const HANGS_FOR: Duration = Duration::from_secs(16);
+    /// How long a hanging operation takes: longer than the timeout.
+    pub(super) const HANG_DURATION: Duration = Duration::from_secs(16);
 
-    pub(super) fn of(history: &History, what: &'static str, account: &BareJid) -> Self {
-        if !history.is_failing() {
+    pub(super) fn of(context: &RunContext, what: &'static str, account: &BareJid) -> Self {
+        if !context.is_failing() {
             return Self::None;
         }
-        history.chance(what, account, |chance| match chance.below(100) {
+        context.with_rng(what, account, |rng| match rng.below(100) {
             0..=13 => Self::Fails,
             14..=22 => Self::FailsLate,
             23..=24 => Self::Hangs,
@@ -98,104 +100,104 @@ impl Fault {
     }
 }
 
-/// What the store takes its time for.
-pub(super) async fn pause(history: &History, what: &'static str, account: &BareJid) {
-    let millis = history.chance(what, account, |chance| match chance.below(20) {
+/// Sleeps for a random latency of a store operation.
+pub(super) async fn pause(context: &RunContext, what: &'static str, account: &BareJid) {
+    let millis = context.with_rng(what, account, |rng| match rng.below(20) {
         0..=7 => 0,
-        8..=18 => chance.below(8),
-        _ => chance.below(200),
+        8..=18 => rng.below(8),
+        _ => rng.below(200),
     });
     if millis > 0 {
         sleep(Duration::from_millis(millis as u64)).await;
     }
 }
 
-// === impl Unanswered ===
+// === impl PendingAppend ===
 
-impl Unanswered<'_> {
-    /// The promises hear what is in the log now.
+impl PendingAppend<'_> {
+    /// Reports the appended rows to the checker.
     fn answered(mut self, appended: &[Appended]) {
-        let mut promises = self.history.promises();
+        let mut checker = self.context.checker();
         for (row, appended) in std::mem::take(&mut self.rows).into_iter().zip(appended) {
             if let Appended::At(id) | Appended::Repeat(id) = appended {
-                let hazards = promises.appended(row, *id, matches!(appended, Appended::Repeat(_)));
-                self.history.met_all(hazards);
+                let hazards = checker.appended(row, *id, matches!(appended, Appended::Repeat(_)));
+                self.context.record_all(hazards);
             }
         }
     }
 }
 
-impl Drop for Unanswered<'_> {
+impl Drop for PendingAppend<'_> {
     fn drop(&mut self) {
         if !self.rows.is_empty() {
             let rows = std::mem::take(&mut self.rows);
-            let is_in_vain = self.since.elapsed() >= Fault::PATIENCE;
-            self.history.promises().not_appended(&rows, is_in_vain);
+            let is_timeout = self.since.elapsed() >= StoreFault::TIMEOUT;
+            self.context.checker().not_appended(&rows, is_timeout);
         }
     }
 }
 
-// === impl Log ===
+// === impl FaultyLog ===
 
-impl Log {
-    pub(super) fn new(history: &Arc<History>, life: &Arc<Life>, disk: &Arc<Disk>) -> Self {
+impl FaultyLog {
+    pub(super) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>, disk: &Arc<Disk>) -> Self {
         Self {
-            history: Arc::clone(history),
-            life: Arc::clone(life),
+            context: Arc::clone(context),
+            process: Arc::clone(process),
             disk: Arc::clone(disk),
-            turns: Mutex::default(),
-            noted: Mutex::default(),
+            append_locks: Mutex::default(),
+            confirmed_at: Mutex::default(),
         }
     }
 
-    async fn add(&self, messages: Vec<NewRow>) -> Answer<Vec<Appended>> {
-        let history = &*self.history;
+    async fn add(&self, messages: Vec<NewRow>) -> StoreReturn<Vec<Appended>> {
+        let context = &*self.context;
         let Some(first) = messages.first() else {
             return Ok(Vec::new());
         };
         let first = first.account.clone();
-        let unanswered = Unanswered {
-            history,
-            rows: history.promises().appending(&messages),
+        let unanswered = PendingAppend {
+            context,
+            rows: context.checker().appending(&messages),
             since: Instant::now(),
         };
-        if history.has(Mistake::AnswerBeforeDurable) {
+        if context.has(Mutant::AnswerBeforeDurable) {
             let appended = self.disk.append(messages, false);
             unanswered.answered(&appended);
             return Ok(appended);
         }
         let room = (first.domain() != HOST).then(|| first.clone());
-        let turn = Arc::clone(self.turns.lock().entry(room).or_default());
+        let turn = Arc::clone(self.append_locks.lock().entry(room).or_default());
         if turn.try_lock().is_err() {
-            history.met(Hazard::SeveralAppends);
+            context.record(Hazard::SeveralAppends);
         }
         let turn = turn.lock().await;
-        let fault = Fault::of(history, "append", &first);
-        pause(history, "append", &first).await;
-        if self.life.is_over() {
-            history.met(Hazard::CrashWithAppendUnanswered);
-            history.met(Hazard::UnansweredAppendLost);
+        let fault = StoreFault::of(context, "append", &first);
+        pause(context, "append", &first).await;
+        if self.process.is_dead() {
+            context.record(Hazard::CrashWithAppendUnanswered);
+            context.record(Hazard::UnansweredAppendLost);
             pending::<()>().await;
         }
-        let appended = fault.is_done().then(|| self.make(messages.clone()));
+        let appended = fault.is_done().then(|| self.write_rows(messages.clone()));
         drop(turn);
         if fault.hangs() {
-            history.met(Hazard::StoreHung);
-            sleep(Fault::HANGS_FOR).await;
+            context.record(Hazard::StoreHung);
+            sleep(StoreFault::HANG_DURATION).await;
         }
-        pause(history, "append", &first).await;
-        if self.life.is_over() {
-            history.met(Hazard::CrashWithAppendUnanswered);
-            history.met(Hazard::UnansweredAppendSurvived);
+        pause(context, "append", &first).await;
+        if self.process.is_dead() {
+            context.record(Hazard::CrashWithAppendUnanswered);
+            context.record(Hazard::UnansweredAppendSurvived);
             if messages.iter().any(|row| row.message.purpose.is_owed()) {
-                history.met(Hazard::CrashBetweenAppendAndDelivery);
+                context.record(Hazard::CrashBetweenAppendAndDelivery);
             }
             pending::<()>().await;
         }
         if fault.fails() {
-            history.met(Hazard::AppendFailed);
+            context.record(Hazard::AppendFailed);
             if fault.is_done() {
-                history.met(Hazard::FailedAppendWasMade);
+                context.record(Hazard::FailedAppendTookEffect);
             }
         }
         match appended.filter(|_| !fault.fails()) {
@@ -203,14 +205,14 @@ impl Log {
                 unanswered.answered(&appended);
                 Ok(appended)
             }
-            None => Err(Fault::error()),
+            None => Err(StoreFault::error()),
         }
     }
 
-    fn make(&self, mut messages: Vec<NewRow>) -> Vec<Appended> {
-        let is_backwards = self.history.has(Mistake::AppendBackwards);
+    fn write_rows(&self, mut messages: Vec<NewRow>) -> Vec<Appended> {
+        let is_backwards = self.context.has(Mutant::AppendBackwards);
         if is_backwards {
-            // An adapter that also swaps the ids, or the log would refuse the rows.
+            // Swap the ids too, or the log would refuse the rows.
             let ids: Vec<RowId> = messages.iter().map(|row| row.id).collect();
             messages.reverse();
             if messages
@@ -228,8 +230,8 @@ impl Log {
             _ => None,
         });
         if let Some(epoch) = fenced {
-            self.history.met(Hazard::AppendFencedOff);
-            if self.history.has(Mistake::ForgetEpochs) {
+            self.context.record(Hazard::AppendFencedOff);
+            if self.context.has(Mutant::ForgetEpochs) {
                 for row in &mut messages {
                     row.epoch = epoch;
                 }
@@ -238,7 +240,7 @@ impl Log {
         }
         for (row, appended) in messages.iter().zip(&appended) {
             if let Appended::At(_) = appended {
-                self.history.promises().writes(self.life.node, &row.account);
+                self.context.checker().writes(self.process.node, &row.account);
             }
         }
         if is_backwards {
@@ -252,44 +254,44 @@ impl Log {
         account: &BareJid,
         after: Option<RowId>,
         limit: usize,
-    ) -> Answer<Batch> {
-        let history = &*self.history;
-        if self.noted.lock().get(account) == Some(&Instant::now()) {
-            history.met(Hazard::ReadWaitedForConfirmation);
+    ) -> StoreReturn<Batch> {
+        let context = &*self.context;
+        if self.confirmed_at.lock().get(account) == Some(&Instant::now()) {
+            context.record(Hazard::ReadWaitedForConfirmation);
         }
-        let fault = Fault::of(history, "read", account);
-        history.promises().note(|| {
+        let fault = StoreFault::of(context, "read", account);
+        context.checker().log_event(|| {
             format!(
                 "   {account} is read by node {} after {after:?}: {fault:?}",
-                self.life.node
+                self.process.node
             )
         });
         let mut rows = self.disk.read_owed(account, after, limit);
         let is_last = rows.len() < limit;
-        pause(history, "read", account).await;
+        pause(context, "read", account).await;
         if fault.hangs() {
-            history.met(Hazard::StoreHung);
-            history.promises().waits_in_vain(account);
-            sleep(Fault::HANGS_FOR).await;
+            context.record(Hazard::StoreHung);
+            context.checker().store_timed_out(account);
+            sleep(StoreFault::HANG_DURATION).await;
         }
-        self.life.goes_on().await;
+        self.process.until_running().await;
         if fault.fails() {
-            history.met(Hazard::ReadFailed);
-            history.promises().is_late(account);
-            return Err(Fault::error());
+            context.record(Hazard::ReadFailed);
+            context.checker().is_late(account);
+            return Err(StoreFault::error());
         }
-        self.plant_in_page(&mut rows);
+        self.mutate_page(&mut rows);
         Ok(Batch { rows, is_last })
     }
 
-    fn plant_in_page(&self, page: &mut Vec<Row>) {
-        if self.history.has(Mistake::ReadBackwards) {
+    fn mutate_page(&self, page: &mut Vec<Row>) {
+        if self.context.has(Mutant::ReadBackwards) {
             page.reverse();
         }
-        if self.history.has(Mistake::SkipRow) && page.len() > 1 {
+        if self.context.has(Mutant::SkipRow) && page.len() > 1 {
             page.remove(0);
         }
-        if self.history.has(Mistake::SecondId) {
+        if self.context.has(Mutant::ChangeRowId) {
             for row in page {
                 row.id = RowId::from_halves(row.id.order(), row.id.salt() ^ 1);
             }
@@ -298,30 +300,30 @@ impl Log {
 }
 
 #[async_trait]
-impl MessageLog for Log {
-    async fn open(&self, account: &BareJid, epoch: u64) -> Answer<Opened> {
-        pause(&self.history, "open", account).await;
-        self.life.goes_on().await;
+impl MessageLog for FaultyLog {
+    async fn open(&self, account: &BareJid, epoch: u64) -> StoreReturn<Opened> {
+        pause(&self.context, "open", account).await;
+        self.process.until_running().await;
         let opened = self.disk.log().open(account, epoch).await;
-        let node = self.life.node;
-        self.history
-            .promises()
-            .note(|| format!("   node {node} opens {account} with {epoch}: {opened:?}"));
+        let node = self.process.node;
+        self.context
+            .checker()
+            .log_event(|| format!("   node {node} opens {account} with {epoch}: {opened:?}"));
         if let Ok(Opened::Fenced { .. }) = opened {
-            self.history.met(Hazard::HomeFencedOffBeforeItBegan);
+            self.context.record(Hazard::HomeFencedAtStart);
         } else {
-            self.history.promises().opens(node, account);
+            self.context.checker().opens(node, account);
         }
-        pause(&self.history, "open", account).await;
-        self.life.goes_on().await;
+        pause(&self.context, "open", account).await;
+        self.process.until_running().await;
         opened
     }
 
-    async fn tail(&self, account: &BareJid) -> Answer<Tail> {
+    async fn tail(&self, account: &BareJid) -> StoreReturn<Tail> {
         self.disk.log().tail(account).await
     }
 
-    async fn append(&self, messages: Vec<NewRow>) -> Answer<Vec<Appended>> {
+    async fn append(&self, messages: Vec<NewRow>) -> StoreReturn<Vec<Appended>> {
         self.add(messages).await
     }
 
@@ -329,32 +331,32 @@ impl MessageLog for Log {
         true
     }
 
-    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Answer<()> {
-        let history = &*self.history;
-        if history.has(Mistake::WaitForEver) {
+    async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> StoreReturn<()> {
+        let context = &*self.context;
+        if context.has(Mutant::ConfirmHangs) {
             pending::<()>().await;
         }
-        pause(history, "confirm", account).await;
-        if self.life.is_over() {
-            history.met(Hazard::ConfirmLostInCrash);
+        pause(context, "confirm", account).await;
+        if self.process.is_dead() {
+            context.record(Hazard::ConfirmLostInCrash);
             pending::<()>().await;
         }
-        let fails = || history.chance("confirm", account, |chance| chance.happens(500));
-        if history.is_failing() && fails() {
-            history.met(Hazard::ConfirmFailed);
-            history.promises().not_confirmed(account, &rows);
-            if history.has(Mistake::ForgetRefusedConfirmation) {
+        let fails = || context.with_rng("confirm", account, |rng| rng.happens(500));
+        if context.is_failing() && fails() {
+            context.record(Hazard::ConfirmFailed);
+            context.checker().not_confirmed(account, &rows);
+            if context.has(Mutant::ForgetRefusedConfirmation) {
                 return Ok(());
             }
-            return Err(Fault::error());
+            return Err(StoreFault::error());
         }
-        if history.promises().confirmed(account, &rows) {
-            history.met(Hazard::ConfirmedAgain);
+        if context.checker().confirmed(account, &rows) {
+            context.record(Hazard::ConfirmedAgain);
         }
-        if !history.has(Mistake::ForgetConfirmation) {
+        if !context.has(Mutant::ForgetConfirmation) {
             self.disk.confirm(account, rows);
         }
-        self.noted.lock().insert(account.clone(), Instant::now());
+        self.confirmed_at.lock().insert(account.clone(), Instant::now());
         Ok(())
     }
 
@@ -364,7 +366,7 @@ impl MessageLog for Log {
         scan: Scan,
         limit: usize,
         bytes: usize,
-    ) -> Answer<Batch> {
+    ) -> StoreReturn<Batch> {
         match scan {
             Scan::Owed { after } => self.scan_owed(account, after, limit).await,
             scan => self.disk.log().scan(account, scan, limit, bytes).await,
@@ -377,35 +379,35 @@ impl MessageLog for Log {
         set: RowSet,
         ids: &[RowId],
         bytes: usize,
-    ) -> Answer<Vec<Option<Row>>> {
+    ) -> StoreReturn<Vec<Option<Row>>> {
         self.disk.log().get(account, set, ids, bytes).await
     }
 
-    async fn owed_bytes(&self, account: &BareJid) -> Answer<u64> {
+    async fn owed_bytes(&self, account: &BareJid) -> StoreReturn<u64> {
         self.disk.log().owed_bytes(account).await
     }
 
-    async fn count(&self, account: &BareJid, filter: Filter, limit: usize) -> Answer<usize> {
+    async fn count(&self, account: &BareJid, filter: Filter, limit: usize) -> StoreReturn<usize> {
         self.disk.log().count(account, filter, limit).await
     }
 
-    async fn span(&self, account: &BareJid) -> Answer<Option<Span>> {
+    async fn span(&self, account: &BareJid) -> StoreReturn<Option<Span>> {
         self.disk.log().span(account).await
     }
 
-    async fn replace(&self, account: &BareJid, row: RowId, payload: Bytes) -> Answer<bool> {
+    async fn replace(&self, account: &BareJid, row: RowId, payload: Bytes) -> StoreReturn<bool> {
         self.disk.log().replace(account, row, payload).await
     }
 
-    async fn trim(&self, account: &BareJid, limits: Retention, limit: usize) -> Answer<Trimmed> {
+    async fn trim(&self, account: &BareJid, limits: Retention, limit: usize) -> StoreReturn<Trimmed> {
         self.disk.log().trim(account, limits, limit).await
     }
 
-    async fn logs(&self, host: &str, after: Option<&str>, limit: usize) -> Answer<Vec<BareJid>> {
+    async fn logs(&self, host: &str, after: Option<&str>, limit: usize) -> StoreReturn<Vec<BareJid>> {
         self.disk.log().logs(host, after, limit).await
     }
 
-    async fn erase(&self, account: &BareJid) -> Answer<()> {
+    async fn erase(&self, account: &BareJid) -> StoreReturn<()> {
         self.disk.log().erase(account).await
     }
 }

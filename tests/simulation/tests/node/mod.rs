@@ -1,17 +1,19 @@
-//! A node: all that one process has in memory, and all that is gone when it is killed. Its homes and sessions are the
-//! server's own; what is around them here hears what they say, and makes the mistakes.
+//! A simulated node: the in-memory state of one server process, which is lost when the process is killed.
 //!
-//! A killed node cannot be stopped, since its actors share the thread with everybody else. Nothing that it does has an
-//! effect any more: see [`Life`].
+//! Homes and sessions are the server's own code. The wrappers in this module report their traffic to the checker and
+//! implement the mutants.
+//!
+//! The actors of a killed node keep running, because all nodes share one thread. They just have no effect any more:
+//! see [`NodeProcess`].
 
 mod homes;
-mod life;
+mod process;
 mod log;
-mod others;
-mod outside;
+mod peers;
+mod external;
 mod port;
 mod services;
-mod stopping;
+mod shutdown;
 mod store;
 
 use std::cell::Cell;
@@ -37,19 +39,19 @@ use tokio::runtime::Handle;
 use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
-use homes::Homes;
-pub(crate) use life::{Life, State};
-use log::Log;
-use others::{Moving, Others, Receiving, Sessions};
-use services::{NodeServices, Running};
-pub(crate) use stopping::Stopped;
-use store::Store;
+use homes::InstrumentedHomes;
+pub(crate) use process::{NodeProcess, ProcessState};
+use log::FaultyLog;
+use peers::{InstrumentedTransfer, InstrumentedNodes, InstrumentedHandler, InstrumentedSessions};
+use services::{NodeServices, ServiceRuntime};
+pub(crate) use shutdown::ShutdownOutcome;
+use store::FaultyStore;
 
-use crate::calls::Calls;
-use crate::cluster::{CONTEST, Cluster, Joined};
+use crate::push::PushObserver;
+use crate::cluster::{CONFLICT_POLICY, Cluster, ClusterHandle};
 use crate::disk::Disk;
-use crate::history::History;
-use crate::mistake::Mistake;
+use crate::context::RunContext;
+use crate::mutant::Mutant;
 
 pub(crate) const HOST: &str = "sim.example";
 pub(crate) const ROOMS: &str = "rooms.sim.example";
@@ -59,37 +61,37 @@ pub(crate) const COMPONENT: &str = "gate.sim.example";
 /// A user of another server.
 pub(crate) const REMOTE_USER: &str = "tybalt@far.example/one";
 
-/// The rooms where people meet.
+/// The rooms that clients join.
 pub(crate) fn rooms() -> [BareJid; 3] {
     ["hall", "crypt", "garden"].map(|name| BareJid::parse(&format!("{name}@{ROOMS}")).unwrap())
 }
 
-/// How long a session waits for its client.
-pub(crate) const RESUMABLE: Duration = Duration::from_secs(30);
+/// How long a session waits for its client to resume it.
+pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How many bytes and unacknowledged stanzas may wait for one client: more than a home reads for it at once.
-const OUTGOING: usize = 32 * 1024;
-const UNACKNOWLEDGED: usize = 150;
+/// Limits of one client's queue, in bytes and unacknowledged stanzas. Both exceed what a home reads at once.
+const MAX_OUTGOING_BYTES: usize = 32 * 1024;
+const MAX_UNACKNOWLEDGED: usize = 150;
 
-/// When each history begins, in unix milliseconds.
-const BEGINNING: u64 = 1_700_000_000_000;
+/// Wall-clock time at the start of each run.
+const START_UNIX_MILLIS: u64 = 1_700_000_000_000;
 
-/// What outlives all processes.
+/// Storage that outlives all processes.
 #[derive(Clone, Debug)]
 pub(crate) struct Stores {
     pub(crate) accounts: Arc<MemoryStore>,
     pub(crate) disk: Arc<Disk>,
-    /// When the history began.
+    /// When the run started.
     pub(crate) since: Instant,
 }
 
-/// A node.
+/// One server process.
 pub(crate) struct Node {
-    pub(crate) life: Arc<Life>,
+    pub(crate) process: Arc<NodeProcess>,
     router: Router,
-    /// What its sessions share.
+    /// State shared by the node's sessions.
     pub(crate) sessions: Arc<SessionContext>,
-    /// Its sessions, as other nodes see them.
+    /// The interface through which other nodes reach the node's sessions.
     local_sessions: Arc<dyn LocalSessions>,
     saved: SavedSessions,
     /// Held until the saved sessions are restored.
@@ -97,29 +99,29 @@ pub(crate) struct Node {
     metrics: Metrics,
     scope: TaskScope,
     account_tasks: TaskScope,
-    /// Its part among others, if there are any.
-    pub(crate) joined: Option<Joined>,
+    /// `None` on a single node.
+    pub(crate) joined: Option<ClusterHandle>,
     pub(crate) services: NodeServices,
     component_stream: Cell<Option<u64>>,
     /// Whether clients can connect.
     pub(crate) is_open: Cell<bool>,
 }
 
-/// What the homes of a node say of themselves, as operators see it.
+/// Metrics that the homes of a node export.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Measured {
+pub(crate) struct NodeMetrics {
     pub(crate) accepted: u64,
     pub(crate) settled: u64,
     pub(crate) in_flight: u64,
     pub(crate) lost: u64,
     pub(crate) sessions: u64,
-    /// Those among them whose clients have lost their connections.
+    /// Sessions whose clients have lost their connections.
     pub(crate) detached: u64,
 }
 
-// === impl Measured ===
+// === impl NodeMetrics ===
 
-impl Measured {
+impl NodeMetrics {
     pub(crate) fn add(&mut self, other: &Self) {
         self.accepted += other.accepted;
         self.settled += other.settled;
@@ -133,34 +135,34 @@ impl Measured {
 // === impl Node ===
 
 impl Node {
-    /// Starts a process of this node, which may be one of several. It needs to [restore](Self::restore) its sessions next.
+    /// Starts a process of this node. The caller must [restore](Self::restore) its sessions next.
     pub(crate) fn start(
-        history: &Arc<History>,
+        context: &Arc<RunContext>,
         stores: &Stores,
         (node, shards): (usize, usize),
         cluster: Option<&Cluster>,
     ) -> Rc<Self> {
-        let life = Arc::new(Life::of(node));
-        let wall = Duration::from_millis(BEGINNING) + stores.since.elapsed();
+        let process = Arc::new(NodeProcess::of(node));
+        let wall = Duration::from_millis(START_UNIX_MILLIS) + stores.since.elapsed();
         let (clock, metrics) = (Clock::with_source(move || wall), Metrics::new());
         let [scope, account_tasks] =
             ["node", "accounts"].map(|name| TaskScope::new(name, Handle::current(), 1000));
-        let joined = cluster.map(|cluster| cluster.join(node, &life, &metrics, &scope));
-        let services = NodeServices::new(history, &life, &clock, &metrics);
-        let running = Running {
+        let joined = cluster.map(|cluster| cluster.join(node, &process, &metrics, &scope));
+        let services = NodeServices::new(context, &process, &clock, &metrics);
+        let running = ServiceRuntime {
             clock: clock.clone(),
-            store: Arc::new(Store::new(history, &life, stores)),
-            log: Arc::new(Log::new(history, &life, &stores.disk)),
+            store: Arc::new(FaultyStore::new(context, &process, stores)),
+            log: Arc::new(FaultyLog::new(context, &process, &stores.disk)),
             arbiters: vec![Arbiter::current(); shards],
-            nodes: joined.as_ref().map(|joined| others(history, node, joined)),
+            nodes: joined.as_ref().map(|joined| nodes_port(context, node, joined)),
             scope: scope.clone(),
         };
         let parts = RouterDeps {
-            config: router_config(history),
+            config: router_config(context),
             hosts: hosts(),
             services: services.all.clone(),
             nodes: running.nodes.clone(),
-            features: features(history, &life),
+            features: features(context, &process),
             store: Arc::clone(&running.store),
             log: Arc::clone(&running.log),
             scope: account_tasks.clone(),
@@ -171,16 +173,16 @@ impl Node {
         let expected = Cell::new(router.expect_saved_sessions().now_or_never());
         services.open(&router, running);
         let inner = session_homes(&router, joined.as_ref(), &scope);
-        let homes = Homes::new((history, node), &life, &stores.disk, inner);
-        let peers = |joined: &Joined| -> Arc<dyn Peers> { Arc::new(joined.peer_sessions()) };
+        let homes = InstrumentedHomes::new((context, node), &process, &stores.disk, inner);
+        let peers = |joined: &ClusterHandle| -> Arc<dyn Peers> { Arc::new(joined.peer_sessions()) };
         let saved = SavedSessions::new(joined.as_ref().map(peers));
-        let sessions = sessions(history, &homes, &saved, (clock, &metrics));
-        let local_sessions = Arc::new(Sessions {
+        let sessions = sessions(context, &homes, &saved, (clock, &metrics));
+        let local_sessions = Arc::new(InstrumentedSessions {
             homes: homes.clone(),
             local_sessions: NodeSessions::new(Arc::clone(&sessions)),
         });
         let node = Self {
-            life,
+            process,
             router,
             sessions,
             local_sessions,
@@ -198,18 +200,18 @@ impl Node {
         Rc::new(node)
     }
 
-    /// The homes and sessions of the node are there for the others.
-    fn admit(&self, homes: Homes) {
+    /// Makes the node's homes and sessions reachable for other nodes.
+    fn admit(&self, homes: InstrumentedHomes) {
         self.router.admit(Arc::clone(&self.local_sessions));
         if let Some(joined) = &self.joined {
             joined.view.admit(Arc::clone(&self.local_sessions));
             let handler = Arc::new(self.router.clone());
-            let receiving = Arc::new(Receiving { homes, handler });
+            let receiving = Arc::new(InstrumentedHandler { homes, handler });
             joined.open(receiving, self.services.all.clone(), &self.scope);
         }
     }
 
-    /// Restores the sessions that the last process of the node has saved, and lets clients in.
+    /// Restores the sessions that the node's previous process saved, and starts to accept clients.
     pub(crate) async fn restore(&self, saved: Bytes) {
         self.saved.restore(saved, &self.router).await;
         let waiting = self.saved.await_others(self.expected.take(), &self.scope);
@@ -217,13 +219,13 @@ impl Node {
         self.is_open.set(true);
     }
 
-    /// The process is killed.
+    /// Kills the process.
     pub(crate) fn kill(&self) {
         self.is_open.set(false);
-        self.life.set(State::IsOver);
+        self.process.set(ProcessState::Dead);
     }
 
-    /// The component connects to this node.
+    /// Connects the component to this node.
     pub(crate) fn connect_component(&self, stream: u64) {
         let component = &self.services.component;
         component.is_connected.store(true, Ordering::Relaxed);
@@ -233,7 +235,7 @@ impl Node {
         }
     }
 
-    /// The stream of the component ends, if it is connected here.
+    /// Ends the component's stream, if it is connected to this node.
     pub(crate) fn disconnect_component(&self) {
         let component = &self.services.component;
         component.is_connected.store(false, Ordering::Relaxed);
@@ -242,7 +244,7 @@ impl Node {
         }
     }
 
-    /// Takes a stanza that no session has sent.
+    /// Routes a stanza that does not come from a session.
     pub(crate) fn submit(&self, stanza: Stanza) {
         let load = Load {
             stanzas: 1,
@@ -252,13 +254,13 @@ impl Node {
         self.router.submit(vec![(stanza, None)], permit);
     }
 
-    /// What its homes say of themselves. They do so once a second.
-    pub(crate) async fn measured(&self) -> Measured {
-        // When a shard answers, it has handled what came before.
+    /// Reads the metrics of the node's homes, which update them once a second.
+    pub(crate) async fn measured(&self) -> NodeMetrics {
+        // A shard's reply shows that it has handled all earlier messages.
         let sessions = self.router.sessions().await as u64;
-        let mut measured = Measured {
+        let mut measured = NodeMetrics {
             sessions,
-            ..Measured::default()
+            ..NodeMetrics::default()
         };
         for line in self.metrics.render().lines() {
             let Some((name, number)) = line.rsplit_once(' ') else {
@@ -279,24 +281,24 @@ impl Node {
     }
 }
 
-fn features(history: &Arc<History>, life: &Arc<Life>) -> rookery_extension::Features {
+fn features(context: &Arc<RunContext>, process: &Arc<NodeProcess>) -> rookery_extension::Features {
     let mut features = Registry::new();
-    features.install(Box::new(Calls::new(history, life)));
+    features.install(Box::new(PushObserver::new(context, process)));
     features.freeze().unwrap()
 }
 
-fn others(history: &Arc<History>, node: usize, joined: &Joined) -> Arc<dyn Nodes> {
-    Arc::new(Others {
-        history: Arc::clone(history),
+fn nodes_port(context: &Arc<RunContext>, node: usize, joined: &ClusterHandle) -> Arc<dyn Nodes> {
+    Arc::new(InstrumentedNodes {
+        context: Arc::clone(context),
         node,
         nodes: joined.view.clone(),
     })
 }
 
-/// The homes of all accounts, as the sessions of a node reach them.
+/// Returns the port through which the node's sessions reach the home of any account.
 fn session_homes(
     router: &Router,
-    joined: Option<&Joined>,
+    joined: Option<&ClusterHandle>,
     scope: &TaskScope,
 ) -> Arc<dyn rookery_delivery::Homes> {
     let shards = Arc::new(router.clone());
@@ -304,25 +306,25 @@ fn session_homes(
         return shards;
     };
     let view = Arc::clone(&joined.view);
-    let homes = rookery_cluster::ClusterHomes::new(view, shards, CONTEST, scope.clone());
+    let homes = rookery_cluster::ClusterHomes::new(view, shards, CONFLICT_POLICY, scope.clone());
     Arc::new(homes)
 }
 
-/// What the sessions of a node share.
+/// Builds the state shared by the node's sessions.
 fn sessions(
-    history: &Arc<History>,
-    homes: &Homes,
+    context: &Arc<RunContext>,
+    homes: &InstrumentedHomes,
     saved: &SavedSessions,
     (clock, metrics): (Clock, &Metrics),
 ) -> Arc<SessionContext> {
-    let session_transfer = Arc::new(Moving {
-        history: Arc::clone(history),
+    let session_transfer = Arc::new(InstrumentedTransfer {
+        context: Arc::clone(context),
         session_transfer: Arc::new(saved.clone()),
     });
     SessionContext::new(
         Arc::new(homes.clone()),
         Some(session_transfer),
-        session_config(history),
+        session_config(context),
         clock,
         metrics,
     )
@@ -338,10 +340,10 @@ fn hosts() -> Hosts {
     hosts.with_other_servers(true)
 }
 
-fn router_config(history: &History) -> rookery_accounts::Config {
+fn router_config(context: &RunContext) -> rookery_accounts::Config {
     let config = rookery_accounts::Config::default();
     rookery_accounts::Config {
-        waiting_stanzas: if history.setup.is_narrow {
+        waiting_stanzas: if context.setup.has_short_queues {
             24
         } else {
             config.waiting_stanzas
@@ -351,17 +353,17 @@ fn router_config(history: &History) -> rookery_accounts::Config {
     }
 }
 
-fn session_config(history: &History) -> rookery_session::Config {
-    let is_bounded = !history.has(Mistake::NoBound);
+fn session_config(context: &RunContext) -> rookery_session::Config {
+    let is_bounded = !context.has(Mutant::UnboundedQueue);
     let config = rookery_session::Config::default();
     rookery_session::Config {
-        max_outgoing_bytes: if is_bounded { OUTGOING } else { usize::MAX },
+        max_outgoing_bytes: if is_bounded { MAX_OUTGOING_BYTES } else { usize::MAX },
         max_unacknowledged_stanzas: if is_bounded {
-            UNACKNOWLEDGED
+            MAX_UNACKNOWLEDGED
         } else {
             usize::MAX
         },
-        resume_timeout_seconds: u32::try_from(RESUMABLE.as_secs()).unwrap(),
+        resume_timeout_seconds: u32::try_from(RESUME_TIMEOUT.as_secs()).unwrap(),
         acknowledge_timeout_seconds: 30,
         ..config
     }

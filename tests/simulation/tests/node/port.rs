@@ -1,5 +1,6 @@
-//! The way from the home of an account to one of its sessions. First come the mistakes that a home could make; the promises
-//! hear what is handed over; then come those that a session could make.
+//! Wrapper around the port from a home to one of its sessions.
+//!
+//! It applies the home's mutants, reports the delivery to the checker, and then applies the session's mutants.
 
 use std::sync::Arc;
 
@@ -10,30 +11,30 @@ use rookery_delivery::{
 use rookery_stanza::payload::carbon::{Carbon, Direction};
 use rookery_stanza::{Kind, MessageType, Stanza, ns};
 
-use super::OUTGOING;
-use super::homes::Homes;
+use super::MAX_OUTGOING_BYTES;
+use super::homes::InstrumentedHomes;
 use crate::hazard::Hazard;
-use crate::mistake::Mistake;
+use crate::mutant::Mutant;
 use crate::promises::StreamId;
-use crate::reading;
+use crate::inspect;
 
-/// A session as its home sees it.
+/// The `SessionPort` that a home delivers to.
 #[derive(Debug)]
-pub(super) struct Port {
+pub(super) struct InstrumentedPort {
     session: SessionKey,
-    /// Whether it gets copies.
+    /// Whether the session has enabled carbons.
     carbons: bool,
     port: Arc<dyn SessionPort>,
-    homes: Homes,
+    homes: InstrumentedHomes,
 }
 
-// === impl Port ===
+// === impl InstrumentedPort ===
 
-impl Port {
+impl InstrumentedPort {
     pub(super) fn new(
         (session, carbons): (SessionKey, bool),
         port: Arc<dyn SessionPort>,
-        homes: Homes,
+        homes: InstrumentedHomes,
     ) -> Self {
         Self {
             session,
@@ -43,27 +44,27 @@ impl Port {
         }
     }
 
-    fn has(&self, mistake: Mistake) -> bool {
-        self.homes.history.has(mistake)
+    fn has(&self, mutant: Mutant) -> bool {
+        self.homes.context.has(mutant)
     }
 
-    /// The mistakes of homes.
-    fn plant_in_home(&self, batch: &mut Vec<Delivery>) {
-        let is_copy = |one: &Delivery| reading::carbon(&one.stanza).is_some();
-        if self.has(Mistake::CopyTwice) {
+    /// Applies the mutants that model bugs in a home.
+    fn mutate_in_home(&self, batch: &mut Vec<Delivery>) {
+        let is_copy = |one: &Delivery| inspect::carbon(&one.stanza).is_some();
+        if self.has(Mutant::CopyTwice) {
             let copies: Vec<_> = batch.iter().filter(|one| is_copy(one)).cloned().collect();
             batch.extend(copies);
         }
-        if self.has(Mistake::LoseCopy) {
+        if self.has(Mutant::LoseCopy) {
             batch.retain(|one| !is_copy(one));
         }
-        if self.has(Mistake::LoseOfRoom) {
+        if self.has(Mutant::LoseRoomMessage) {
             let node = self.homes.node;
-            let happens = || (self.homes.history).node_chance("lost", node, |it| it.happens(100));
+            let happens = || (self.homes.context).with_node_rng("lost", node, |it| it.happens(100));
             let is_said = |it: &Delivery| it.stanza.kind == Kind::Message(MessageType::Groupchat);
             batch.retain(|it| !is_said(it) || !happens());
         }
-        if self.has(Mistake::CopyToRecipient) && self.carbons {
+        if self.has(Mutant::CopyToRecipient) && self.carbons {
             let fresh = |one: &&Delivery| {
                 one.custody.row().is_some() && !one.stanza.has("delay", ns::DELAY)
             };
@@ -89,21 +90,21 @@ impl Port {
         }
     }
 
-    /// The mistakes of sessions.
-    fn plant_in_session(&self, batch: &mut Vec<Delivery>) {
-        if self.has(Mistake::NewestFirst) {
+    /// Applies the mutants that model bugs in a session.
+    fn mutate_in_session(&self, batch: &mut Vec<Delivery>) {
+        if self.has(Mutant::NewestFirst) {
             batch.reverse();
         }
-        if self.has(Mistake::AnswerTwice) {
+        if self.has(Mutant::AnswerTwice) {
             let is_answer =
-                |one: &&Delivery| one.stanza.is_error() && reading::number(&one.stanza).is_some();
+                |one: &&Delivery| one.stanza.is_error() && inspect::number(&one.stanza).is_some();
             let again: Vec<_> = batch.iter().filter(is_answer).cloned().collect();
             batch.extend(again);
         }
-        if self.has(Mistake::ConfirmCarbon) {
+        if self.has(Mutant::ConfirmCarbon) {
             for one in batch {
                 if let Some(row) =
-                    reading::carbon(&one.stanza).and_then(|_| reading::row_in(one.stanza.payload()))
+                    inspect::carbon(&one.stanza).and_then(|_| inspect::row_in(one.stanza.payload()))
                 {
                     one.custody = Custody::Log(row);
                 }
@@ -111,13 +112,13 @@ impl Port {
         }
     }
 
-    /// The promises hear of it.
-    fn hears(&self, batch: &[Delivery]) {
-        let (history, session) = (&self.homes.history, &self.session);
-        let mut promises = history.promises();
+    /// Reports a delivery to the checker.
+    fn observe(&self, batch: &[Delivery]) {
+        let (context, session) = (&self.homes.context, &self.session);
+        let mut checker = context.checker();
         for delivery in batch {
-            let hazards = promises.handed(StreamId(session.id.0), delivery, &self.homes.disk);
-            history.met_all(hazards);
+            let hazards = checker.handed(StreamId(session.id.0), delivery, &self.homes.disk);
+            context.record_all(hazards);
             if delivery.stanza.is_request() {
                 self.homes.asked(session.id, delivery);
             }
@@ -125,36 +126,36 @@ impl Port {
     }
 }
 
-impl SessionPort for Port {
+impl SessionPort for InstrumentedPort {
     fn deliver(&self, mut batch: Vec<Delivery>) -> Result<(), RejectedBatch> {
-        if self.homes.life.is_over() {
+        if self.homes.process.is_dead() {
             return Ok(());
         }
-        self.plant_in_home(&mut batch);
-        self.hears(&batch);
-        self.plant_in_session(&mut batch);
+        self.mutate_in_home(&mut batch);
+        self.observe(&batch);
+        self.mutate_in_session(&mut batch);
         let rows = batch.iter().filter_map(|one| one.custody.row()).collect();
         let answers = batch.iter().map(|one| &one.stanza);
         let answers = answers.filter(|it| matches!(it.kind, Kind::Iq(kind) if !kind.is_request()));
-        let answers: Vec<u64> = answers.filter_map(reading::number).collect();
+        let answers: Vec<u64> = answers.filter_map(inspect::number).collect();
         let before = self.port.queued();
         let handed = self.port.deliver(batch);
-        let history = &self.homes.history;
+        let context = &self.homes.context;
         for number in answers.into_iter().filter(|_| handed.is_ok()) {
             let stream = StreamId(self.session.id.0);
-            history.promises().answer_handed(stream, number);
+            context.checker().answer_handed(stream, number);
         }
-        // Into an empty queue everything fits.
+        // An empty queue accepts a batch of any size.
         if before > 0 && handed.is_ok() {
             let bytes = self.port.queued();
-            history.promises().bounded("a session", bytes, OUTGOING);
+            context.checker().check_bound("a session", bytes, MAX_OUTGOING_BYTES);
         }
         if let Err(refused) = &handed {
-            history.promises().may_end(StreamId(self.session.id.0));
+            context.checker().may_end(StreamId(self.session.id.0));
             if refused.why == RejectReason::Busy {
-                history.met(Hazard::QueueOfSessionFull);
+                context.record(Hazard::SessionQueueFull);
             }
-        } else if self.has(Mistake::ConfirmWhenSent) {
+        } else if self.has(Mutant::ConfirmWhenSent) {
             self.homes
                 .confirmed(&self.session, rows)
                 .unwrap_or_default();
@@ -163,14 +164,14 @@ impl SessionPort for Port {
     }
 
     fn close(&self, reason: Close) {
-        if self.homes.life.is_over() {
+        if self.homes.process.is_dead() {
             return;
         }
         if reason == Close::Conflict {
-            self.homes.history.met(Hazard::ResourceTaken);
+            self.homes.context.record(Hazard::ResourceTaken);
         }
         let stream = StreamId(self.session.id.0);
-        self.homes.history.promises().may_end(stream);
+        self.homes.context.checker().may_end(stream);
         self.port.close(reason);
     }
 

@@ -13,21 +13,21 @@ use rookery_storage::message_log::MessageLog;
 use rookery_storage::{Entities, Store};
 use rookery_telemetry::Registry;
 
-use super::outside::Socket;
-use super::{HOST, Life, PUBSUB, ROOMS};
-use crate::history::History;
+use super::external::ExternalLink;
+use super::{HOST, NodeProcess, PUBSUB, ROOMS};
+use crate::context::RunContext;
 
 #[derive(Clone, Debug)]
 pub(crate) struct NodeServices {
     pub(crate) rooms: Rooms,
     pubsub: Pubsub,
-    pub(super) remote: Arc<Socket>,
-    pub(super) component: Arc<Socket>,
+    pub(super) remote: Arc<ExternalLink>,
+    pub(super) component: Arc<ExternalLink>,
     pub(super) all: Services,
 }
 
 /// What the services need to run.
-pub(super) struct Running {
+pub(super) struct ServiceRuntime {
     pub(super) store: Arc<dyn Store>,
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) arbiters: Vec<ArbiterHandle>,
@@ -38,8 +38,8 @@ pub(super) struct Running {
 
 impl NodeServices {
     pub(super) fn new(
-        history: &Arc<History>,
-        life: &Arc<Life>,
+        context: &Arc<RunContext>,
+        process: &Arc<NodeProcess>,
         clock: &Clock,
         registry: &Registry,
     ) -> Self {
@@ -57,7 +57,7 @@ impl NodeServices {
             clock: clock.clone(),
             registry: registry.clone(),
         });
-        let [remote, component] = [false, true].map(|it| Socket::new(history, life, it));
+        let [remote, component] = [false, true].map(|it| ExternalLink::new(context, process, it));
         let own: [Arc<dyn Service>; 3] = [
             Arc::new(rooms.clone()),
             Arc::new(pubsub.clone()),
@@ -73,7 +73,7 @@ impl NodeServices {
         }
     }
 
-    pub(super) fn open(&self, router: &Router, running: Running) {
+    pub(super) fn open(&self, router: &Router, running: ServiceRuntime) {
         let inlet: Arc<dyn ServiceInlet> = Arc::new(router.clone());
         for socket in [&self.remote, &self.component] {
             socket.inlet.get_or_init(|| Arc::clone(&inlet));

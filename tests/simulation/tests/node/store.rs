@@ -1,4 +1,4 @@
-//! The accounts, for one node: what it asks for takes its time, fails, or is not answered.
+//! A node's account store, with injected latency, failures and hangs.
 
 use std::sync::Arc;
 
@@ -11,42 +11,42 @@ use rookery_storage::{
     Entity, Fence, RosterStore, RosterUpdate, StoreError, Term,
 };
 
-use super::log::{Fault, pause};
-use super::{Life, Stores};
+use super::log::{StoreFault, pause};
+use super::{NodeProcess, Stores};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::history::History;
+use crate::context::RunContext;
 
-type Answer<T> = Result<T, StoreError>;
+type StoreReturn<T> = Result<T, StoreError>;
 
-/// The store as a node sees it.
+/// A store on the shared in-memory accounts that injects faults.
 #[derive(Debug)]
-pub(super) struct Store {
-    history: Arc<History>,
-    life: Arc<Life>,
+pub(super) struct FaultyStore {
+    context: Arc<RunContext>,
+    process: Arc<NodeProcess>,
     memory: Arc<MemoryStore>,
     disk: Arc<Disk>,
 }
 
-impl Store {
-    pub(super) fn new(history: &Arc<History>, life: &Arc<Life>, stores: &Stores) -> Self {
+impl FaultyStore {
+    pub(super) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>, stores: &Stores) -> Self {
         Self {
-            history: Arc::clone(history),
-            life: Arc::clone(life),
+            context: Arc::clone(context),
+            process: Arc::clone(process),
             memory: Arc::clone(&stores.accounts),
             disk: Arc::clone(&stores.disk),
         }
     }
 
-    /// A home writes that had an account in this epoch.
-    async fn pass_fence(&self, account: &BareJid, fence: Fence) -> Answer<()> {
+    /// Rejects a write whose epoch is older than the account's current one.
+    async fn pass_fence(&self, account: &BareJid, fence: Fence) -> StoreReturn<()> {
         let Some(epoch) = fence.epoch() else {
             return Ok(());
         };
         match self.disk.log().open(account, epoch).await? {
             Opened::Home(_) => Ok(()),
             Opened::Fenced { .. } => {
-                self.history.met(Hazard::WriteFencedOff);
+                self.context.record(Hazard::WriteFencedOff);
                 Err(StoreError::Fenced)
             }
         }
@@ -54,28 +54,28 @@ impl Store {
 }
 
 #[async_trait]
-impl DataStore for Store {
-    /// Asked for whenever a home begins.
+impl DataStore for FaultyStore {
+    /// Called whenever a home starts.
     async fn load_account(
         &self,
         account: &BareJid,
         kinds: &[&'static str],
-    ) -> Answer<Option<AccountState>> {
-        let is_again = self.history.promises().home_begins(account);
+    ) -> StoreReturn<Option<AccountState>> {
+        let is_again = self.context.checker().home_begins(account);
         if is_again {
-            self.history.met(Hazard::HomeLetGo);
+            self.context.record(Hazard::HomeRestarted);
         }
-        let fault = Fault::of(&self.history, "load", account);
-        pause(&self.history, "load", account).await;
+        let fault = StoreFault::of(&self.context, "load", account);
+        pause(&self.context, "load", account).await;
         if fault.hangs() {
-            self.history.met(Hazard::StoreHung);
-            self.history.promises().waits_in_vain(account);
-            tokio::time::sleep(Fault::HANGS_FOR).await;
+            self.context.record(Hazard::StoreHung);
+            self.context.checker().store_timed_out(account);
+            tokio::time::sleep(StoreFault::HANG_DURATION).await;
         }
-        self.life.goes_on().await;
+        self.process.until_running().await;
         if fault.fails() {
-            self.history.met(Hazard::LoadFailed);
-            return Err(Fault::error());
+            self.context.record(Hazard::LoadFailed);
+            return Err(StoreFault::error());
         }
         self.memory.load_account(account, kinds).await
     }
@@ -85,12 +85,12 @@ impl DataStore for Store {
         account: &BareJid,
         kind: &'static str,
         name: Option<&str>,
-    ) -> Answer<Vec<Datum>> {
+    ) -> StoreReturn<Vec<Datum>> {
         self.memory.read_data(account, kind, name).await
     }
 
-    async fn update_data(&self, update: DataUpdate, fence: Fence) -> Answer<DataWritten> {
-        self.life.goes_on().await;
+    async fn update_data(&self, update: DataUpdate, fence: Fence) -> StoreReturn<DataWritten> {
+        self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
         self.memory.update_data(update, Fence::NONE).await
     }
@@ -101,31 +101,31 @@ impl DataStore for Store {
         kind: &'static str,
         terms: Vec<Term>,
         limit: usize,
-    ) -> Answer<Vec<(BareJid, Datum)>> {
+    ) -> StoreReturn<Vec<(BareJid, Datum)>> {
         self.memory.find_data(host, kind, terms, limit).await
     }
 }
 
 #[async_trait]
-impl RosterStore for Store {
-    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Answer<bool> {
-        self.life.goes_on().await;
+impl RosterStore for FaultyStore {
+    async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> StoreReturn<bool> {
+        self.process.until_running().await;
         self.pass_fence(&update.account, fence).await?;
         self.memory.update_roster(update, Fence::NONE).await
     }
 }
 
 #[async_trait]
-impl AccountStore for Store {
-    async fn create_entities(&self, entities: Vec<(BareJid, Entity)>) -> Answer<Vec<Created>> {
+impl AccountStore for FaultyStore {
+    async fn create_entities(&self, entities: Vec<(BareJid, Entity)>) -> StoreReturn<Vec<Created>> {
         self.memory.create_entities(entities).await
     }
 
-    async fn entity(&self, account: &BareJid) -> Answer<Option<Entity>> {
+    async fn entity(&self, account: &BareJid) -> StoreReturn<Option<Entity>> {
         self.memory.entity(account).await
     }
 
-    async fn set_credentials(&self, account: &BareJid, credentials: Credentials) -> Answer<bool> {
+    async fn set_credentials(&self, account: &BareJid, credentials: Credentials) -> StoreReturn<bool> {
         self.memory.set_credentials(account, credentials).await
     }
 
@@ -134,16 +134,16 @@ impl AccountStore for Store {
         account: &BareJid,
         before: Credentials,
         after: Credentials,
-    ) -> Answer<bool> {
+    ) -> StoreReturn<bool> {
         let replaced = self.memory.replace_credentials(account, before, after);
         replaced.await
     }
 
-    async fn delete_account(&self, account: &BareJid) -> Answer<bool> {
+    async fn delete_account(&self, account: &BareJid) -> StoreReturn<bool> {
         self.memory.delete_account(account).await
     }
 
-    async fn account_exists(&self, account: &BareJid) -> Answer<bool> {
+    async fn account_exists(&self, account: &BareJid) -> StoreReturn<bool> {
         self.memory.account_exists(account).await
     }
 
@@ -152,7 +152,7 @@ impl AccountStore for Store {
         host: &str,
         after: Option<&str>,
         limit: usize,
-    ) -> Answer<Vec<BareJid>> {
+    ) -> StoreReturn<Vec<BareJid>> {
         self.memory.list_accounts(host, after, limit).await
     }
 }

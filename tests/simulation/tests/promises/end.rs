@@ -1,40 +1,40 @@
-//! What holds when everybody has read everything, and nothing is under way any more.
+//! Final checks, made when all clients have read everything and nothing is in flight.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Promises, Sent, StreamId};
+use super::{Checker, TrackedMessage, StreamId};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
 
-impl Promises {
-    /// These streams are still there.
-    pub(crate) fn at_the_end(&mut self, disk: &Disk, living: &BTreeSet<StreamId>) -> Vec<Hazard> {
+impl Checker {
+    /// Checks the logs, messages and requests. `living` holds the streams that are still connected.
+    pub(crate) fn final_check(&mut self, disk: &Disk, living: &BTreeSet<StreamId>) -> Vec<Hazard> {
         self.check_copies();
         self.check_copies_read(living);
-        let mut broken = Vec::new();
+        let mut violations = Vec::new();
         let mut last = BTreeMap::new();
         let (mut in_logs, mut only_archived) = (BTreeSet::new(), BTreeSet::new());
-        for (account, row, kept) in disk.rows() {
-            let number = kept.number;
-            if kept.is_owed {
-                broken.push(format!("{account} is still owed message {number} ({row})"));
+        for (account, row, info) in disk.rows() {
+            let number = info.number;
+            if info.is_owed {
+                violations.push(format!("{account} is still owed message {number} ({row})"));
             }
             if !in_logs.insert((account.clone(), number)) {
-                broken.push(format!("message {number} is twice in the log of {account}"));
+                violations.push(format!("message {number} is twice in the log of {account}"));
             }
-            if kept.is_only_archived {
+            if info.is_only_archived {
                 only_archived.insert((account.clone(), number));
             }
-            // Whose sender was told that it failed has no place.
+            // A bounced message is exempt from the order check.
             let sent = self.messages.get(&number);
             // Exception: a message whose refusal was lost in a crash is resent, and may then follow later ones.
-            let is_resent = |sent: &Sent| sent.is_refused && self.has_fallen;
-            let Some(sent) = sent.filter(|sent| !sent.is_told && !is_resent(sent)) else {
+            let is_resent = |sent: &TrackedMessage| sent.is_refused && self.has_member_crashed;
+            let Some(sent) = sent.filter(|sent| !sent.is_bounced && !is_resent(sent)) else {
                 continue;
             };
             let before = last.insert((account.clone(), sent.stream, sent.to.clone()), number);
             if before > Some(number) {
-                broken.push(format!(
+                violations.push(format!(
                     "message {number} is behind {before:?} in the log of {account}"
                 ));
             }
@@ -42,35 +42,35 @@ impl Promises {
         let mut hazards = Vec::new();
         for (number, sent) in &self.messages {
             if !sent.is_settled() {
-                broken.push(format!("message {number} is never settled"));
+                violations.push(format!("message {number} is never settled"));
             }
             let is_copied = in_logs.contains(&(sent.from.bare(), *number));
             if sent.has_arrived && sent.is_owed && !is_copied {
                 hazards.push(Hazard::CopyLost);
             }
-            if !sent.is_counted || !sent.is_owed || sent.is_told {
+            if !sent.is_counted || !sent.is_owed || sent.is_bounced {
                 continue;
             }
             if !sent.has_arrived && !only_archived.contains(&(sent.to.clone(), *number)) {
-                broken.push(format!("message {number} was acknowledged and is lost"));
+                violations.push(format!("message {number} was acknowledged and is lost"));
             }
             if !sent.is_uncopied && !is_copied {
-                broken.push(format!(
+                violations.push(format!(
                     "message {number} is not in the log of {}",
                     sent.from
                 ));
             }
         }
-        broken.extend(self.unanswered(living));
-        if let Some(first) = broken.into_iter().next() {
-            self.break_with(|| first);
+        violations.extend(self.unanswered(living));
+        if let Some(first) = violations.into_iter().next() {
+            self.violate(|| first);
         }
         hazards
     }
 
     fn unanswered(&self, living: &BTreeSet<StreamId>) -> Option<String> {
         let (number, asked) = self.requests.iter().find(|(_, asked)| {
-            let may_stay = asked.is_left_to_client || asked.met_full_stop || !asked.is_read;
+            let may_stay = asked.is_left_to_client || asked.hit_full_stop || !asked.is_read;
             !may_stay && living.contains(&asked.stream) && !asked.is_answered
         })?;
         Some(format!(

@@ -1,4 +1,4 @@
-//! What the log of an account has, what is uncertain, and what may therefore come late.
+//! Tracks each account's log: stored rows, uncertain appends, and the messages that may therefore arrive late.
 
 use std::time::Duration;
 
@@ -6,51 +6,50 @@ use rookery_stanza::{BareJid, RowId};
 use rookery_storage::message_log::NewRow;
 use tokio::time::Instant;
 
-use super::{Promises, Sent, StreamId};
+use super::{Checker, TrackedMessage, StreamId};
 use crate::hazard::Hazard;
-use crate::reading;
+use crate::inspect;
 
-/// A message that the log is asked to append for an account.
+/// A row that the log is asked to append for an account.
 #[derive(Debug)]
-pub(crate) struct Appending {
+pub(crate) struct PendingRow {
     account: BareJid,
-    /// `None`: it is not of a client.
+    /// `None` if the row is not a client's chat message.
     number: Option<u64>,
     is_owed: bool,
-    /// The sessions that have an address that it is for, and whether they had it already. `None`: it is for the next one that
-    /// takes messages.
+    /// The sessions that the row is addressed to, and whether each was already bound. `None` if the row is for the
+    /// next session that takes messages.
     to: Option<Vec<(StreamId, bool)>>,
 }
 
-impl Promises {
-    /// The log is asked to append these messages.
-    pub(crate) fn appending(&self, messages: &[NewRow]) -> Vec<Appending> {
-        let rows = messages.iter().map(|row| Appending {
+impl Checker {
+    /// Describes the rows of an append that is starting.
+    pub(crate) fn appending(&self, messages: &[NewRow]) -> Vec<PendingRow> {
+        let rows = messages.iter().map(|row| PendingRow {
             account: row.account.clone(),
-            number: reading::number_in(&row.message.payload),
+            number: inspect::number_in(&row.message.payload),
             is_owed: row.message.purpose.is_owed(),
             to: self.routed(&row.account, &row.message.purpose),
         });
         rows.collect()
     }
 
-    /// A node has opened a log, and fenced its former homes.
+    /// Records that a node has opened a log, which fences its former homes.
     pub(crate) fn opens(&mut self, node: usize, key: &BareJid) {
         self.owners.insert(key.clone(), node);
     }
 
-    /// A node has added a row to a log.
+    /// Checks that only the node that opened a log last appends to it.
     pub(crate) fn writes(&mut self, node: usize, key: &BareJid) {
         let owner = self.owners.get(key).copied().unwrap_or(node);
-        self.hold(owner == node, || {
+        self.require(owner == node, || {
             format!("node {node} appends to {key}, which node {owner} has opened")
         });
     }
 
-    /// The log may have these messages, and has not said so: their senders may have no copies, and what is for somebody may
-    /// come late.
-    pub(crate) fn not_appended(&mut self, rows: &[Appending], is_in_vain: bool) {
-        self.note(|| format!("   it is uncertain whether the log has {rows:?}"));
+    /// Records an append with an unknown outcome. Senders may lack their copies, and the messages may arrive late.
+    pub(crate) fn not_appended(&mut self, rows: &[PendingRow], is_timeout: bool) {
+        self.log_event(|| format!("   it is uncertain whether the log has {rows:?}"));
         for row in rows {
             let Some(number) = row.number else {
                 continue;
@@ -60,16 +59,16 @@ impl Promises {
                 message.is_refused = true;
                 message.is_uncopied |= message.from.bare_str() == row.account.as_str();
             }
-            if is_in_vain {
-                self.waits_in_vain(&row.account);
+            if is_timeout {
+                self.store_timed_out(&row.account);
             }
         }
     }
 
-    /// A message is in the log of an account.
+    /// Records that a message is in an account's log.
     pub(crate) fn appended(
         &mut self,
-        appended: Appending,
+        appended: PendingRow,
         row: RowId,
         is_repeat: bool,
     ) -> Vec<Hazard> {
@@ -77,14 +76,14 @@ impl Promises {
         let Some(number) = appended.number else {
             return hazards;
         };
-        self.note(|| format!("   the log has {appended:?} as {row}"));
-        let Appending {
+        self.log_event(|| format!("   the log has {appended:?} as {row}"));
+        let PendingRow {
             account,
             is_owed,
             to,
             ..
         } = appended;
-        self.one_id(&account, number, row);
+        self.check_stable_id(&account, number, row);
         let known = to.as_deref().unwrap_or_default();
         let message = self.messages.get(&number);
         if message.is_some_and(|message| message.to == account) {
@@ -94,51 +93,51 @@ impl Promises {
             if to.is_none() && self.of(&account).next().is_some() {
                 hazards.push(Hazard::MessageForNegativePriority);
             }
-            if self.is_anybody_near(&account) {
-                self.near.insert((account.clone(), row));
+            if self.is_attended(&account) {
+                self.attended.insert((account.clone(), row));
             }
         }
-        if known.is_empty() && self.is_shared {
-            // Exception: an offline message may be on its way to a session on another node that ends before it arrives.
+        if known.is_empty() && self.is_clustered {
+            // Exception: an offline message may be in flight to a session on another node that ends before it arrives.
             self.late.insert((account.clone(), number));
         }
         if known.len() > 1 {
             hazards.push(Hazard::RowHandedToSeveral);
         }
-        // Sessions that have yet to register with a new home get none from a former one.
+        // Sessions that have yet to register with a new home get no copies from a former one.
         let moved = self.moved.get(&account).map(Instant::elapsed);
-        // Exception: a crash may lose a copy, and the message that is resent then need not bring it.
+        // Exception: a crash may lose a copy, and the resent message need not produce it again.
         if !is_repeat && moved.is_none_or(|moved| moved > Duration::from_secs(1)) {
             self.expect_copies((&account, number), known);
         }
         if let Some(to) = to {
             let bound = to.into_iter().filter(|(_, is_bound)| *is_bound);
             let bound = bound.map(|(id, _)| id).collect();
-            // Whoever came before it was repeated was not meant.
-            self.meant.entry((account, row)).or_insert(bound);
+            // Keep the first addressees: sessions that bound before the append was retried do not count.
+            self.addressees.entry((account, row)).or_insert(bound);
         }
         hazards
     }
 
-    /// The log has noted that nobody is owed these rows any more. Whether it could not before.
+    /// Records that the log has stored the confirmation of these rows. Returns whether an earlier attempt failed.
     pub(crate) fn confirmed(&mut self, account: &BareJid, rows: &[RowId]) -> bool {
-        self.note(|| format!("   the log has noted that {account} has {rows:?}"));
+        self.log_event(|| format!("   the log has confirmed {rows:?} of {account}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
         let rows: Vec<_> = rows.collect();
-        let is_again = rows.iter().any(|row| self.unnoted.remove(row));
+        let is_again = rows.iter().any(|row| self.unpersisted.remove(row));
         self.confirmed.extend(rows);
         is_again
     }
 
-    /// The log could not note it.
+    /// Records that the log has failed to store a confirmation.
     pub(crate) fn not_confirmed(&mut self, account: &BareJid, rows: &[RowId]) {
-        self.note(|| format!("   the log has not noted that {account} has {rows:?}"));
+        self.log_event(|| format!("   the log has failed to confirm {rows:?} of {account}"));
         let rows = rows.iter().map(|row| (account.clone(), *row));
-        self.unnoted.extend(rows.clone());
-        self.were_unnoted.extend(rows);
+        self.unpersisted.extend(rows.clone());
+        self.ever_unpersisted.extend(rows);
     }
 
-    /// What is left of an account may come late, since it could not be read.
+    /// Allows an account's unconfirmed messages to arrive late, because a read has failed.
     pub(crate) fn is_late(&mut self, account: &BareJid) {
         let rows = self.numbers.iter().filter(|(row, _)| row.0 == *account);
         let left = rows.filter(|(row, _)| !self.confirmed.contains(row));
@@ -146,13 +145,12 @@ impl Promises {
         self.late.extend(left);
     }
 
-    /// The home of an account waits in vain for what it has asked for: of that it knows nothing, and late of what has happened
-    /// meanwhile.
-    pub(crate) fn waits_in_vain(&mut self, account: &BareJid) {
+    /// Records a store timeout. The home does not know the operation's outcome, and handles later events late.
+    pub(crate) fn store_timed_out(&mut self, account: &BareJid) {
         self.has_hung = true;
         self.is_late(account);
         let messages = &self.messages;
-        let is_settled = |number: &u64| messages.get(number).is_some_and(Sent::is_settled);
+        let is_settled = |number: &u64| messages.get(number).is_some_and(TrackedMessage::is_settled);
         (self.copied).retain(|(of, number), _| of != account || is_settled(number));
     }
 }

@@ -1,24 +1,25 @@
-//! What the server promises, checked whenever something leaves it, and at the end.
+//! Checker of the server's guarantees. It runs on every output of the server, and at the end of a run.
 //!
-//! * P1: a message that `<a h/>` counted for its sender is in the hands of a client of its recipient or owed, or in his
-//!   archive when no more could wait for him, or its sender was told that it could not be; it has one id for ever, each
-//!   client gets it once, and none again that has said that it has it.
-//! * P3: what one session sends to one account, whether to its bare or a full JID, is in the log, and is seen by each
-//!   session, in the order in which it was sent; whatever comes to a session, comes in the order of the log.
+//! * P1: a message acknowledged with `<a h/>` has reached a client of its recipient, or is owed, or is archived because
+//!   the offline queue was full, or has bounced. Its id never changes. Each client gets it once, and never again
+//!   after confirming it.
+//! * P3: messages from one session to one account, whether to its bare or a full JID, are logged and seen by each
+//!   session in sending order. Each session receives messages in log order.
 //! * P4: each message is accounted for, and each request gets one answer.
-//! * P7: what waits for a session is bounded.
-//! * Whoever is in a room hears all that is said there, once and in the order of its archive, and whoever speaks hears himself or an error
+//! * P7: the queue of a session is bounded.
+//! * An occupant receives each room message once and in archive order; its sender gets the reflection or an error
 //!   (see [`rooms`]).
 //! * Pubsub, the remote domain and the component lose nothing and keep the order (see [`services`]).
-//! * Each other client that wants copies gets one (XEP-0280), and clients are called for what waits (XEP-0357).
+//! * Every other client with carbons gets one copy (XEP-0280), and owed messages trigger a push (XEP-0357).
 //!
 //! A comment that starts with "Exception" marks an exception that `docs/architecture/guarantees.md` states.
 //!
-//! They know of the server what its ports hear: sessions say what they want of homes, homes hand over stanzas, the log
-//! says what is durable. What a home knows at a moment can only be told from that: see [`sessions`].
+//! The checker sees only the server's ports: calls from sessions to homes, deliveries, and the answers of the log.
+//! It infers the state of a home from these: see [`sessions`].
 
-mod calls;
-mod copies;
+mod push;
+mod carbons;
+mod crashes;
 mod end;
 mod log;
 mod order;
@@ -33,134 +34,133 @@ use rookery_delivery::{Credit, Delivery};
 use rookery_stanza::{BareJid, IqType, Jid, Kind, PresenceType, RowId, Stanza, ns};
 use tokio::time::Instant;
 
-use copies::Copied;
-pub(crate) use log::Appending;
-use order::Seen;
-use rooms::{Guest, Speech};
-use services::Traffic;
-use sessions::Session;
+use carbons::CarbonRecipients;
+pub(crate) use log::PendingRow;
+use order::ReceiveRecord;
+use rooms::{TrackedOccupant, TrackedRoomMessage};
+use services::ServiceTraffic;
+use sessions::TrackedSession;
 
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::reading;
+use crate::inspect;
 
-/// A stream of a client: from binding, over all resumptions, to its end. It has the number of its session.
+/// Identifies a client's stream by its session number, from binding through all resumptions to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct StreamId(pub(crate) u64);
 
-/// Stands for the user of another server.
+/// The stream id that represents the user of another server.
 pub(crate) const REMOTE_STREAM: StreamId = StreamId(0);
 
-/// A message.
+/// A chat message that a client has sent.
 #[derive(Debug)]
-pub(crate) struct Sent {
+pub(crate) struct TrackedMessage {
     pub(crate) stream: StreamId,
     pub(crate) from: Jid,
     pub(crate) to: BareJid,
-    /// Other clients get copies of it (XEP-0280 §6.1).
+    /// Whether other clients get carbon copies of it (XEP-0280 §6.1).
     pub(crate) is_copied: bool,
-    /// It has to be kept until a client has it.
+    /// Whether it must be stored until a client has it.
     pub(crate) is_owed: bool,
     pub(crate) at: Instant,
-    /// Given back when all is done that comes of it.
+    /// Credit that is released when the message is settled.
     pub(crate) credit: Option<Arc<Credit>>,
-    /// `<a h/>` counted it.
+    /// Whether `<a h/>` has acknowledged it.
     pub(crate) is_counted: bool,
-    /// Its sender heard of an error, or would have if he were there.
-    is_told: bool,
-    /// A home has refused it. The error may have been lost in a crash.
+    /// Whether an error was delivered to the sender's session, even if the client never read it.
+    is_bounced: bool,
+    /// Whether a home has refused it. The error may have been lost in a crash.
     is_refused: bool,
-    /// The log failed to keep its sender's copy.
+    /// Whether the log failed to store the sender's copy.
     is_uncopied: bool,
-    /// A client of the recipient has it.
+    /// Whether a client of the recipient has read it.
     has_arrived: bool,
-    /// The sessions that it was handed to without a row.
+    /// The sessions that it was delivered to without a row.
     handed_unstored: Vec<StreamId>,
-    /// Those that had it at the first crash after that.
+    /// The value of `handed_unstored` at the first crash after such a delivery.
     handed_before_crash: Vec<StreamId>,
 }
 
-/// A request.
+/// An IQ request that a client has sent.
 #[derive(Debug)]
-pub(crate) struct Asked {
+pub(crate) struct TrackedRequest {
     stream: StreamId,
-    /// The server has read it.
+    /// Whether the server has read it.
     is_read: bool,
-    /// The session that was handed it.
+    /// The session that it was delivered to.
     handed: Option<StreamId>,
-    /// A client has it, and nothing is known of its answer: that may have been lost with its connection.
+    /// Whether a client has it and no answer was seen. The answer may have been lost with the connection.
     is_left_to_client: bool,
-    /// It was open when all nodes of a cluster stopped, or when a stop ran out of time.
-    met_full_stop: bool,
+    /// Whether it was pending when all nodes of a cluster stopped, or when a shutdown timed out.
+    hit_full_stop: bool,
     is_answered: bool,
 }
 
-/// Everything that was promised.
+/// Records what the server does, and checks it against the guarantees.
 #[derive(Debug, Default)]
-pub(crate) struct Promises {
-    pub(crate) messages: BTreeMap<u64, Sent>,
-    pub(crate) requests: BTreeMap<u64, Asked>,
-    sessions: BTreeMap<StreamId, Session>,
+pub(crate) struct Checker {
+    pub(crate) messages: BTreeMap<u64, TrackedMessage>,
+    pub(crate) requests: BTreeMap<u64, TrackedRequest>,
+    sessions: BTreeMap<StreamId, TrackedSession>,
     /// The accounts of the sessions that have ended.
     ended: BTreeMap<StreamId, BareJid>,
-    /// The node that has opened each log last.
+    /// The node that opened each log last.
     owners: BTreeMap<BareJid, usize>,
-    /// The requests whose sessions have taken an answer.
+    /// The requests whose sessions have accepted an answer.
     handed_answers: BTreeSet<(StreamId, u64)>,
-    seen: BTreeMap<StreamId, Seen>,
-    copied: BTreeMap<(BareJid, u64), Copied>,
-    /// The one id of each message in each log, and the other way round.
+    seen: BTreeMap<StreamId, ReceiveRecord>,
+    copied: BTreeMap<(BareJid, u64), CarbonRecipients>,
+    /// The row id of each message in each log, and the reverse map.
     ids: BTreeMap<(BareJid, u64), RowId>,
     numbers: BTreeMap<(BareJid, RowId), u64>,
-    /// The sessions that a row was for when it came, and the one that it was handed to first; to another one it may come
-    /// late.
-    meant: BTreeMap<(BareJid, RowId), Vec<StreamId>>,
-    /// Rows that came while a client was there that would have got them: nobody else was called.
-    near: BTreeSet<(BareJid, RowId)>,
-    /// Messages that could not be read when it was time, or that the log may have although it has failed.
+    /// The sessions that a row was addressed or first delivered to. Other sessions may receive it late.
+    addressees: BTreeMap<(BareJid, RowId), Vec<StreamId>>,
+    /// Rows that arrived while a connected client could receive them, and so need no push notification.
+    attended: BTreeSet<(BareJid, RowId)>,
+    /// Messages that may arrive late: their read failed, or their append failed but may have taken effect.
     late: BTreeSet<(BareJid, u64)>,
-    /// Rows of which the log has noted that clients have them, and those that it could not note.
+    /// Rows whose confirmation the log has stored, and rows whose confirmation it has failed to store.
     confirmed: BTreeSet<(BareJid, RowId)>,
-    unnoted: BTreeSet<(BareJid, RowId)>,
-    /// Rows that the log has failed to note at any time.
-    were_unnoted: BTreeSet<(BareJid, RowId)>,
-    /// What the client of each address has said that it has.
-    had: BTreeSet<(Jid, RowId)>,
-    /// For which messages clients were called, and for which nobody knows any more whether they were.
-    called: BTreeSet<(BareJid, u64)>,
-    perhaps_called: BTreeSet<(BareJid, u64)>,
-    /// When the homes of accounts have last begun on another node.
+    unpersisted: BTreeSet<(BareJid, RowId)>,
+    /// Rows whose confirmation has failed at least once.
+    ever_unpersisted: BTreeSet<(BareJid, RowId)>,
+    /// The rows that the client at each full JID has confirmed.
+    client_has: BTreeSet<(Jid, RowId)>,
+    /// Messages that have triggered a push notification, and those for which that is no longer known.
+    pushed: BTreeSet<(BareJid, u64)>,
+    perhaps_pushed: BTreeSet<(BareJid, u64)>,
+    /// When the home of each account last started on another node.
     moved: BTreeMap<BareJid, Instant>,
-    /// Accounts whose homes have begun.
+    /// Accounts whose homes have started.
     begun: BTreeSet<BareJid>,
-    /// What each stream has heard in the room since it entered, and what was said there by whom.
-    guests: BTreeMap<(BareJid, StreamId), Guest>,
-    speeches: BTreeMap<u64, Speech>,
-    traffic: Traffic,
-    /// Something has failed. Before that nobody is told of errors.
+    /// What each stream has received in each room since it joined, and all messages sent to rooms.
+    occupancy: BTreeMap<(BareJid, StreamId), TrackedOccupant>,
+    room_messages: BTreeMap<u64, TrackedRoomMessage>,
+    traffic: ServiceTraffic,
+    /// Whether store faults or short queues were enabled. Without them, no client may receive an error.
     pub(crate) has_failed: bool,
-    /// One of several nodes has fallen, and what it knew of what clients have.
-    pub(crate) has_fallen: bool,
-    /// The process of any node has ended.
+    /// Whether a node of a multi-node cluster has crashed, losing its record of what clients have received.
+    pub(crate) has_member_crashed: bool,
+    /// Whether the process of any node has ended.
     has_exited: bool,
-    /// The store has left a home waiting for 15 seconds.
+    /// Whether the store has left a home waiting for 15 seconds.
     has_hung: bool,
-    /// Any node has crashed.
+    /// Whether any node has crashed.
     has_crashed: bool,
-    /// There are several nodes.
-    pub(crate) is_shared: bool,
-    /// What was broken first.
-    pub(crate) broken: Option<String>,
-    /// What happens is printed.
-    pub(crate) is_noted: bool,
+    /// Whether there are several nodes.
+    pub(crate) is_clustered: bool,
+    /// The first violation of a guarantee.
+    pub(crate) violation: Option<String>,
+    /// Whether to print each event.
+    pub(crate) is_verbose: bool,
     since: Option<Instant>,
-    /// What has happened, as a number that tells one history from another.
+    /// Hash of the events so far, for comparing runs.
     pub(crate) trace: u64,
 }
 
-// === impl Sent ===
+// === impl TrackedMessage ===
 
-impl Sent {
+impl TrackedMessage {
     pub(crate) fn new(
         stream: StreamId,
         (from, to): (Jid, BareJid),
@@ -175,7 +175,7 @@ impl Sent {
             at: Instant::now(),
             credit: None,
             is_counted: false,
-            is_told: false,
+            is_bounced: false,
             is_refused: false,
             is_uncopied: false,
             has_arrived: false,
@@ -184,45 +184,45 @@ impl Sent {
         }
     }
 
-    /// Whether all is done that comes of it.
+    /// Whether the server has released the message's credit.
     fn is_settled(&self) -> bool {
         let credit = self.credit.as_ref();
         credit.is_none_or(|credit| credit.in_flight().stanzas == 0)
     }
 }
 
-// === impl Asked ===
+// === impl TrackedRequest ===
 
-impl Asked {
+impl TrackedRequest {
     pub(crate) fn new(stream: StreamId) -> Self {
         Self {
             stream,
             is_read: false,
             handed: None,
             is_left_to_client: false,
-            met_full_stop: false,
+            hit_full_stop: false,
             is_answered: false,
         }
     }
 }
 
-// === impl Promises ===
+// === impl Checker ===
 
-impl Promises {
-    pub(crate) fn break_with(&mut self, what: impl FnOnce() -> String) {
-        if self.broken.is_none() {
-            self.broken = Some(what());
+impl Checker {
+    pub(crate) fn violate(&mut self, what: impl FnOnce() -> String) {
+        if self.violation.is_none() {
+            self.violation = Some(what());
         }
     }
 
-    fn hold(&mut self, holds: bool, what: impl FnOnce() -> String) {
+    fn require(&mut self, holds: bool, what: impl FnOnce() -> String) {
         if !holds {
-            self.break_with(what);
+            self.violate(what);
         }
     }
 
-    pub(crate) fn note(&mut self, what: impl FnOnce() -> String) {
-        if self.is_noted && self.broken.is_none() {
+    pub(crate) fn log_event(&mut self, what: impl FnOnce() -> String) {
+        if self.is_verbose && self.violation.is_none() {
             let at = self.since.get_or_insert_with(Instant::now).elapsed();
             println!("{:>7} {}", at.as_millis(), what());
         }
@@ -240,34 +240,34 @@ impl Promises {
         self.trace(from.bytes().map(u64::from).sum());
     }
 
-    /// A stanza leaves a node. If it is an error, the message that it is about was refused.
+    /// Inspects a stanza that leaves a node. An error marks the message that it answers as refused.
     pub(crate) fn may_be_refusal(&mut self, stanza: &Stanza) {
         if !stanza.is_error() {
             return;
         }
         self.outgoing_refused(stanza);
-        if let Some(number) = reading::numbered(stanza, "said") {
-            self.speech_refused(number);
+        if let Some(number) = inspect::numbered(stanza, "said") {
+            self.room_message_refused(number);
         }
-        if let Some(message) = reading::number(stanza).and_then(|it| self.messages.get_mut(&it)) {
+        if let Some(message) = inspect::number(stanza).and_then(|it| self.messages.get_mut(&it)) {
             message.is_refused = true;
         }
     }
 
-    /// A session hands over what its client sent, for which its home may have no room.
+    /// Records a batch that a session submits to its home. `is_refused` means that the home's queue was full.
     pub(crate) fn submitted(&mut self, batch: &[Stanza], is_refused: bool) {
         for stanza in batch {
-            self.note(|| {
+            self.log_event(|| {
                 let by = stanza.from.as_ref().map(Jid::as_str).unwrap_or_default();
                 format!(
                     "   {by} sends {}, refused: {is_refused}",
-                    reading::brief(stanza)
+                    inspect::brief(stanza)
                 )
             });
             if matches!(stanza.kind, Kind::Presence(_)) && !is_refused {
-                self.says_priority(stanza);
+                self.sends_presence(stanza);
             }
-            let Some(number) = reading::number(stanza) else {
+            let Some(number) = inspect::number(stanza) else {
                 continue;
             };
             self.trace(number);
@@ -277,25 +277,25 @@ impl Promises {
                 request.is_left_to_client &= !is_answer;
             }
             if let (Some(message), true) = (self.messages.get_mut(&number), is_refused) {
-                message.is_told = true;
+                message.is_bounced = true;
             }
         }
     }
 
-    /// A message under an id of an account's.
-    fn one_id(&mut self, account: &BareJid, number: u64, row: RowId) {
+    /// Checks that messages and row ids correspond one to one in an account's log.
+    fn check_stable_id(&mut self, account: &BareJid, number: u64, row: RowId) {
         let id = *self.ids.entry((account.clone(), number)).or_insert(row);
-        self.hold(id == row, || {
+        self.require(id == row, || {
             format!("message {number} of {account} is {id} and {row}")
         });
         let key = (account.clone(), row);
         let known = *self.numbers.entry(key).or_insert(number);
-        self.hold(known == number, || {
+        self.require(known == number, || {
             format!("row {row} of {account} is message {known} and {number}")
         });
     }
 
-    /// A home hands something to a session.
+    /// Records and checks a delivery from a home to a session.
     pub(crate) fn handed(&mut self, to: StreamId, delivery: &Delivery, disk: &Disk) -> Vec<Hazard> {
         let mut hazards = Vec::new();
         let stanza = &delivery.stanza;
@@ -306,18 +306,18 @@ impl Promises {
         if !session.is_bound() {
             hazards.push(Hazard::HandedWhileBinding);
         }
-        self.note(|| {
+        self.log_event(|| {
             let row = delivery.custody.row();
-            format!("   {to:?} is handed {}, {row:?}", reading::brief(stanza))
+            format!("   {to:?} is handed {}, {row:?}", inspect::brief(stanza))
         });
-        self.is_known(to);
+        self.finish_move(to);
         self.may_be_refusal(stanza);
         if let Kind::Presence(PresenceType::Available) = stanza.kind {
-            self.is_told_of(to, stanza);
+            self.handed_presence(to, stanza);
         }
-        let number = reading::number(stanza);
-        if reading::carbon(stanza).is_some() && !reading::is_of_error(stanza) {
-            let number = reading::number_in(stanza.payload()).unwrap_or_default();
+        let number = inspect::number(stanza);
+        if inspect::carbon(stanza).is_some() && !inspect::is_of_error(stanza) {
+            let number = inspect::number_in(stanza.payload()).unwrap_or_default();
             self.copied(&account, number, to);
             hazards.push(Hazard::CarbonCopy);
         }
@@ -329,24 +329,24 @@ impl Promises {
         if let Some(asked) = asked.filter(|_| stanza.is_request()) {
             asked.handed = Some(to);
         }
-        if let Some(row) = reading::row(stanza, &account) {
-            self.seen.entry(to).or_default().is_given(row);
+        if let Some(row) = inspect::row(stanza, &account) {
+            self.seen.entry(to).or_default().record_row(row);
         }
         let is_delayed = stanza.has("delay", ns::DELAY);
         if let Some(row) = delivery.custody.row() {
             if !is_delayed {
-                self.gets_it_itself(&account, number, to);
-            } else if self.is_meant(&account, row, to) {
+                self.handed_original(&account, number, to);
+            } else if self.is_addressee(&account, row, to) {
                 hazards.push(Hazard::NewMessageDuringReplay);
             }
             self.row_handed((&account, to), (number, row, is_delayed), disk);
-            // The home may have routed it to the full JID before it handled the session's presence, which needs no write.
+            // The home may have routed it to the full JID before handling the session's presence, which needs no write.
             let is_early = stanza.to.as_ref().is_some_and(Jid::is_full)
                 && self
                     .sessions
                     .get(&to)
-                    .is_some_and(|it| number <= it.told_after);
-            self.note_apart(to, row, (is_delayed, is_early));
+                    .is_some_and(|it| number <= it.broadcast_after);
+            self.classify_row(to, row, (is_delayed, is_early));
         } else if let Some(sent) = self.messages.get_mut(&number) {
             sent.handed_unstored
                 .extend((!stanza.is_error()).then_some(to));
@@ -360,24 +360,24 @@ impl Promises {
         hazards
     }
 
-    /// A home hands something to a session whose end has not reached it. That session was chosen first, like one that ends later.
+    /// Records a delivery to a session whose home does not yet know of its end. It still counts as the first addressee.
     fn handed_to_ended(&mut self, to: StreamId, delivery: &Delivery) -> Vec<Hazard> {
         if let (Some(account), Some(row)) = (self.ended.get(&to), delivery.custody.row()) {
-            self.meant
+            self.addressees
                 .entry((account.clone(), row))
                 .or_insert_with(|| vec![to]);
         }
         Vec::new()
     }
 
-    /// A session is told that its message has failed.
+    /// Records an error for a message, and checks that a fault explains it.
     fn failed(&mut self, to: StreamId, number: u64) -> Option<Hazard> {
         let message = self.messages.get_mut(&number)?;
-        message.is_told = true;
+        message.is_bounced = true;
         let is_late = message.at.elapsed().as_secs() >= 15;
         let is_excused = !message.is_owed || self.has_failed;
-        self.hold(is_excused, || {
-            format!("{to:?} is told that message {number} failed, and nothing has failed")
+        self.require(is_excused, || {
+            format!("{to:?} gets an error for message {number} without a fault")
         });
         is_late.then_some(Hazard::WaitedTooLong)
     }
@@ -388,40 +388,38 @@ impl Promises {
         (number, row, is_delayed): (u64, RowId, bool),
         disk: &Disk,
     ) {
-        self.one_id(account, number, row);
+        self.check_stable_id(account, number, row);
         let key = (account.clone(), row);
-        self.near.remove(&key);
-        self.hold(disk.has(account, row), || {
-            format!("message {number} leaves as {row}, which is not in the log")
+        self.attended.remove(&key);
+        self.require(disk.has(account, row), || {
+            format!("message {number} is delivered as {row}, which is not in the log")
         });
-        // Another client may be quicker, when they are on several nodes.
+        // In a cluster, a client on another node may have confirmed it first.
         let has_moved = self.moved.contains_key(account);
-        let is_its = self.is_meant(account, row, to);
-        let may_be = self.is_shared && (!is_delayed || has_moved || is_its) || self.has_fallen;
+        let is_its = self.is_addressee(account, row, to);
+        let may_be = self.is_clustered && (!is_delayed || has_moved || is_its) || self.has_member_crashed;
         let is_confirmed = self.confirmed.contains(&key);
-        self.hold(!is_confirmed || may_be, || {
-            format!("message {number} ({row}) is handed over once more although it was confirmed")
+        self.require(!is_confirmed || may_be, || {
+            format!("message {number} ({row}) is delivered again although it was confirmed")
         });
         let jid = self.sessions.get(&to).map(|session| session.jid.clone());
-        let had = jid.is_some_and(|jid| self.had.contains(&(jid, row)));
-        // Exception: the store has failed to note a confirmation, and the home that knew of it has moved or restarted.
-        let is_unnoted = self.were_unnoted.contains(&key) && (has_moved || self.has_exited);
-        self.hold(!had || self.has_fallen || is_unnoted, || {
-            format!(
-                "{to:?} is handed message {number} ({row}), which its client has said that it has"
-            )
+        let client_has = jid.is_some_and(|jid| self.client_has.contains(&(jid, row)));
+        // Exception: the store failed to save a confirmation, and the home that knew of it has moved or restarted.
+        let is_unpersisted = self.ever_unpersisted.contains(&key) && (has_moved || self.has_exited);
+        self.require(!client_has || self.has_member_crashed || is_unpersisted, || {
+            format!("{to:?} is handed message {number} ({row}), which its client has confirmed")
         });
-        self.meant.entry(key).or_insert_with(|| vec![to]);
+        self.addressees.entry(key).or_insert_with(|| vec![to]);
     }
 
-    /// A client has these rows, as its session says.
-    pub(crate) fn has(&mut self, client: &Jid, rows: &[RowId]) {
-        self.note(|| format!("   {client} has {rows:?}"));
+    /// Records that a session has confirmed these rows for its client.
+    pub(crate) fn client_confirms(&mut self, client: &Jid, rows: &[RowId]) {
+        self.log_event(|| format!("   {client} has {rows:?}"));
         let rows = rows.iter().map(|row| (client.clone(), *row));
-        self.had.extend(rows);
+        self.client_has.extend(rows);
     }
 
-    /// A client gets a request.
+    /// Records that a client has read a request.
     pub(crate) fn requested(&mut self, stream: StreamId, number: u64) {
         if let Some(asked) = self.requests.get_mut(&number) {
             asked.is_left_to_client = true;
@@ -430,74 +428,29 @@ impl Promises {
         }
     }
 
-    /// A session has taken an answer. It would drop a second one, but only a crash may cause that.
+    /// Checks that a session is handed only one answer, except after a crash. The session drops a second one.
     pub(crate) fn answer_handed(&mut self, stream: StreamId, number: u64) {
         let is_new = self.handed_answers.insert((stream, number));
-        self.hold(is_new || self.has_fallen, || {
+        self.require(is_new || self.has_member_crashed, || {
             format!("{stream:?} is handed two answers to request {number}")
         });
     }
 
-    /// A client reads an answer.
+    /// Checks an answer that a client reads.
     pub(crate) fn answered(&mut self, stream: StreamId, number: u64) {
         let Some(asked) = self.requests.get_mut(&number) else {
-            return self.break_with(|| format!("nobody has asked {number}"));
+            return self.violate(|| format!("request {number} was never sent"));
         };
         // A later session with the same address may get an answer that it has not asked for.
         let is_allowed = asked.stream != stream || !std::mem::replace(&mut asked.is_answered, true);
-        self.hold(is_allowed, || {
+        self.require(is_allowed, || {
             format!("request {number} was answered twice")
         });
     }
 
-    pub(crate) fn bounded(&mut self, what: &str, queued: usize, limit: usize) {
-        self.hold(queued <= limit, || {
-            format!("{queued} bytes wait for {what}, which has room for {limit}")
+    pub(crate) fn check_bound(&mut self, what: &str, queued: usize, limit: usize) {
+        self.require(queued <= limit, || {
+            format!("{queued} bytes are queued for {what}, whose limit is {limit}")
         });
-    }
-
-    /// The process of a node is killed, which may be one of several. What a client has may not have been noted, and nobody
-    /// knows any more what was under way there.
-    pub(crate) fn crashed(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
-        self.copied.clear();
-        self.has_crashed = true;
-        self.has_fallen |= !is_alone;
-        for sent in self.messages.values_mut() {
-            if sent.handed_before_crash.is_empty() {
-                sent.handed_before_crash.clone_from(&sent.handed_unstored);
-            }
-        }
-        self.exited((node, is_alone), disk)
-    }
-
-    /// The process of a node has ended, in order or not.
-    pub(crate) fn exited(&mut self, (node, is_alone): (usize, bool), disk: &Disk) -> Vec<Hazard> {
-        self.has_exited = true;
-        self.forget_calls(|_| true);
-        self.fall_with(node);
-        self.forget_lost_sessions();
-        self.unnoted.clear();
-        self.are_unknown();
-        if is_alone {
-            self.begun.clear();
-        }
-        let mut in_logs = BTreeSet::new();
-        for (account, _, kept) in disk.rows() {
-            if kept.is_owed {
-                self.perhaps_called.insert((account.clone(), kept.number));
-            }
-            in_logs.insert((account, kept.number));
-        }
-        let mut hazards = Vec::new();
-        for (number, message) in &mut self.messages {
-            if !self.sessions.contains_key(&message.stream) {
-                message.credit = None;
-            }
-            let has = |account: BareJid| in_logs.contains(&(account, *number));
-            if has(message.from.bare()) && !has(message.to.clone()) {
-                hazards.push(Hazard::CrashBetweenTheRowsOfBothSides);
-            }
-        }
-        hazards
     }
 }

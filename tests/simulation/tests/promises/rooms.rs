@@ -1,160 +1,161 @@
-//! Rooms, wherever their homes are: nobody has to rejoin, and each occupant hears every archived message once and in order.
+//! Checks of rooms: no occupant has to rejoin, and each receives every archived message once and in order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza};
 
-use super::{Promises, REMOTE_STREAM, StreamId};
+use super::{Checker, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
-use crate::reading;
+use crate::inspect;
 
 const USER: &str = "http://jabber.org/protocol/muc#user";
 
 /// A stream that has asked to join a room.
 #[derive(Debug)]
-pub(super) struct Guest {
+pub(super) struct TrackedOccupant {
     jid: Jid,
-    /// While the room has told it that it is in: the number of the last message that anybody had sent by then.
+    /// While the room has confirmed the join: the number of the last room message sent before that.
     inside_since: Option<u64>,
     was_removed: bool,
-    heard: BTreeSet<RowId>,
+    received: BTreeSet<RowId>,
 }
 
 /// A message to a room.
 #[derive(Debug)]
-pub(super) struct Speech {
+pub(super) struct TrackedRoomMessage {
     room: BareJid,
     stream: StreamId,
-    /// The sender has read its reflection, or an error.
+    /// Whether the sender has read its reflection, or an error.
     is_answered: bool,
     is_refused: bool,
 }
 
-impl Promises {
+impl Checker {
     pub(crate) fn joins(&mut self, room: &BareJid, stream: StreamId, jid: &Jid) {
-        let guest = Guest {
+        let occupant = TrackedOccupant {
             jid: jid.clone(),
             inside_since: None,
             was_removed: false,
-            heard: BTreeSet::new(),
+            received: BTreeSet::new(),
         };
-        self.guests.insert((room.clone(), stream), guest);
+        self.occupancy.insert((room.clone(), stream), occupant);
     }
 
-    /// A client sends a message to a room.
-    pub(crate) fn speaks(&mut self, room: BareJid, stream: StreamId, number: u64) {
-        let speech = Speech {
+    /// Records a message that a client sends to a room.
+    pub(crate) fn sends_to_room(&mut self, room: BareJid, stream: StreamId, number: u64) {
+        let message = TrackedRoomMessage {
             room,
             stream,
             is_answered: false,
             is_refused: false,
         };
-        self.speeches.insert(number, speech);
+        self.room_messages.insert(number, message);
     }
 
-    pub(super) fn speech_refused(&mut self, number: u64) {
-        let speech = self.speeches.entry(number);
-        speech.and_modify(|speech| speech.is_refused = true);
+    pub(super) fn room_message_refused(&mut self, number: u64) {
+        let message = self.room_messages.entry(number);
+        message.and_modify(|message| message.is_refused = true);
     }
 
-    /// A client reads a stanza of a room.
-    pub(crate) fn room_says(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
+    /// Checks a stanza that a client reads from a room.
+    pub(crate) fn reads_from_room(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
         let room = stanza.from.as_ref()?.bare();
         if let Kind::Presence(kind) = stanza.kind {
             let x = stanza.child("x", USER).unwrap()?;
             let mut codes = x.children().filter_map(|it| it.attribute("code"));
-            let last = self.speeches.keys().next_back().copied().unwrap_or(0);
-            let guest = self.guests.get_mut(&(room, stream))?;
+            let last = self.room_messages.keys().next_back().copied().unwrap_or(0);
+            let occupant = self.occupancy.get_mut(&(room, stream))?;
             if codes.any(|code| code == "110") {
-                // With full queues the room may have removed it in between, and its home refused the news.
-                guest.was_removed |= kind == PresenceType::Unavailable;
-                let since = guest.inside_since.filter(|_| !self.has_failed);
-                guest.inside_since =
+                // With full queues, the room may have removed the occupant meanwhile, and the notice been refused.
+                occupant.was_removed |= kind == PresenceType::Unavailable;
+                let since = occupant.inside_since.filter(|_| !self.has_failed);
+                occupant.inside_since =
                     (kind == PresenceType::Available).then(|| since.unwrap_or(last));
             }
             return None;
         }
-        let number = reading::numbered(stanza, "said")?;
-        if let Some(speech) = self
-            .speeches
+        let number = inspect::numbered(stanza, "said")?;
+        if let Some(message) = self
+            .room_messages
             .get_mut(&number)
             .filter(|it| it.stream == stream)
         {
-            speech.is_answered = true;
-            speech.is_refused |= stanza.is_error();
-            self.hold(!stanza.is_error() || self.has_failed, || {
-                format!("{stream:?} is told that said{number} failed, and nothing has failed")
+            message.is_answered = true;
+            message.is_refused |= stanza.is_error();
+            self.require(!stanza.is_error() || self.has_failed, || {
+                format!("{stream:?} gets an error for said{number} without a fault")
             });
         }
-        let row = reading::row(stanza, &room)?;
-        let guest = self.guests.get_mut(&(room, stream))?;
-        // Until then the room may take it for an earlier stream with its address.
-        guest.inside_since?;
-        let newest = guest.heard.last().copied();
-        let is_new = guest.heard.insert(row);
+        let row = inspect::row(stanza, &room)?;
+        let occupant = self.occupancy.get_mut(&(room, stream))?;
+        // Before the join is confirmed, the room may be sending to an earlier stream with the same JID.
+        occupant.inside_since?;
+        let newest = occupant.received.last().copied();
+        let is_new = occupant.received.insert(row);
         // Exception: occupants on other servers may get a message again after a crash or a store failure.
         let may_repeat = stream == REMOTE_STREAM && (self.has_crashed || self.has_failed);
-        self.hold(is_new || may_repeat, || {
-            format!("{stream:?} hears said{number} twice")
+        self.require(is_new || may_repeat, || {
+            format!("{stream:?} receives said{number} twice")
         });
-        self.hold(!is_new || newest < Some(row), || {
-            format!("{stream:?} hears said{number} after a newer message")
+        self.require(!is_new || newest < Some(row), || {
+            format!("{stream:?} receives said{number} after a newer message")
         });
-        Some(Hazard::RoomMessageHeard)
+        Some(Hazard::RoomMessageRead)
     }
 
-    /// Everybody has read everything. The room has this archive and these occupants, and these streams live.
-    pub(crate) fn room_at_the_end(
+    /// Final check of a room against its archive, its occupants and the streams that are still connected.
+    pub(crate) fn check_room(
         &mut self,
         room: &BareJid,
         archive: &[(RowId, u64)],
         occupants: &BTreeSet<Jid>,
         living: &BTreeSet<StreamId>,
     ) {
-        let guests = self.guests.iter();
-        let guests = guests.filter(|((it, stream), _)| it == room && living.contains(stream));
-        let (mut broken, mut known) = (Vec::new(), BTreeSet::new());
-        for ((_, stream), guest) in guests {
-            let Some(since) = guest
+        let occupancy = self.occupancy.iter();
+        let occupancy = occupancy.filter(|((it, stream), _)| it == room && living.contains(stream));
+        let (mut violations, mut known) = (Vec::new(), BTreeSet::new());
+        for ((_, stream), occupant) in occupancy {
+            let Some(since) = occupant
                 .inside_since
-                .filter(|_| occupants.contains(&guest.jid))
+                .filter(|_| occupants.contains(&occupant.jid))
             else {
                 // Exception: a room removes an occupant whose home refuses a stanza. Its client finds out by XEP-0410.
                 if !self.has_failed {
-                    broken.push(format!("{stream:?} has to rejoin {room}"));
+                    violations.push(format!("{stream:?} has to rejoin {room}"));
                 }
-                // Exception: a room that moves waits only 5 seconds for its fan-out, so the removal of an earlier stream may come late.
-                if self.has_hung && guest.was_removed {
-                    known.insert(&guest.jid);
+                // Exception: a moving room waits only 5 seconds for its fan-out, so the removal of an earlier stream
+                // may arrive late.
+                if self.has_hung && occupant.was_removed {
+                    known.insert(&occupant.jid);
                 }
                 continue;
             };
-            known.insert(&guest.jid);
+            known.insert(&occupant.jid);
             let mut due = archive.iter().filter(|(_, number)| *number > since);
-            if let Some((_, number)) = due.find(|(row, _)| !guest.heard.contains(row)) {
-                broken.push(format!("{stream:?} has missed said{number}"));
+            if let Some((_, number)) = due.find(|(row, _)| !occupant.received.contains(row)) {
+                violations.push(format!("{stream:?} has missed said{number}"));
             }
-            let is_open = |it: &Speech| it.room == *room && it.stream == *stream && !it.is_answered;
-            if let Some((number, _)) = self.speeches.iter().find(|(_, it)| is_open(it)) {
-                broken.push(format!("{stream:?} gets no answer to its said{number}"));
+            let is_open = |it: &TrackedRoomMessage| it.room == *room && it.stream == *stream && !it.is_answered;
+            if let Some((number, _)) = self.room_messages.iter().find(|(_, it)| is_open(it)) {
+                violations.push(format!("{stream:?} gets no answer to its said{number}"));
             }
         }
         if let Some(ghost) = occupants.iter().find(|it| !known.contains(it)) {
-            broken.push(format!("{ghost} is in {room}, and does not know it"));
+            violations.push(format!("{ghost} is a ghost occupant of {room}"));
         }
-        broken.extend(self.disorder_in(archive));
-        if let Some(broken) = broken.into_iter().next() {
-            self.break_with(|| broken);
+        violations.extend(self.find_misordered(archive));
+        if let Some(first) = violations.into_iter().next() {
+            self.violate(|| first);
         }
     }
 
-    /// The archive has each sender's messages once, and in order.
-    fn disorder_in(&self, archive: &[(RowId, u64)]) -> Option<String> {
+    /// Finds a message in the archive that is duplicated or out of its sender's order.
+    fn find_misordered(&self, archive: &[(RowId, u64)]) -> Option<String> {
         let mut last = BTreeMap::new();
         archive.iter().find_map(|(_, number)| {
-            let speech = self.speeches.get(number).filter(|it| !it.is_refused)?;
+            let message = self.room_messages.get(number).filter(|it| !it.is_refused)?;
             let before = last
-                .insert(speech.stream, *number)
+                .insert(message.stream, *number)
                 .filter(|it| it >= number)?;
             Some(format!(
                 "said{number} is behind said{before} in the archive"

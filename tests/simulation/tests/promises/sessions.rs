@@ -1,52 +1,53 @@
-//! What can be known of the sessions of an account from what they and their homes tell each other. What a home has been told
-//! and may not have handled yet is uncertain, and excuses it.
+//! Session state, inferred from the calls between sessions and homes.
+//!
+//! A home may not yet have handled a call. Such state counts as uncertain, and the checks allow both outcomes.
 
 use std::collections::BTreeSet;
 
 use rookery_stanza::{BareJid, Jid, RowId, Stanza};
 use rookery_storage::message_log::Purpose;
 
-use super::{Promises, StreamId};
+use super::{Checker, StreamId};
 use crate::hazard::Hazard;
-use crate::reading;
+use crate::inspect;
 
-/// How far a session is that goes to another node.
+/// Progress of a session's move to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Moving {
+enum MoveProgress {
     No,
-    /// It wants to go.
+    /// The session has asked to move.
     Leaves,
-    /// It is there, or stays after all, and its home may not know yet.
+    /// The session has arrived or the move was abandoned, but its home may not know yet.
     Arrived,
 }
 
-/// A session of a node that lives.
+/// The checker's record of a session on a live node.
 #[derive(Debug)]
-pub(super) struct Session {
+pub(super) struct TrackedSession {
     pub(super) jid: Jid,
-    /// Where it lives, if that is known.
+    /// The session's node, if known.
     pub(super) node: Option<usize>,
-    /// Its node has written it down for another one.
-    is_going: bool,
-    /// It is on disk, while all nodes restart.
+    /// Whether its node has serialised it for another node.
+    is_in_transit: bool,
+    /// Whether it is saved on disk during a restart of all nodes.
     is_saved: bool,
-    /// Whether it is about to go to another node, or has just come: copies that are made meanwhile are in the archive only.
-    moving: Moving,
+    /// Carbon copies made during a move are only in the archive.
+    moving: MoveProgress,
     carbons: bool,
     is_bound: bool,
-    /// Its home may give it nothing more.
+    /// Whether its home may have stopped delivering to it.
     may_end: bool,
-    /// Its client has lost its connection.
+    /// Whether its client has lost its connection.
     is_away: bool,
-    /// Whether it takes messages for its account, as it has said last, and as its home has told everybody.
+    /// Whether it takes messages for the bare JID: by its last presence, and by its home's last broadcast.
     takes: (bool, Option<bool>),
-    /// The last message that had been sent when its home told that.
-    pub(super) told_after: u64,
+    /// The last message sent before that broadcast.
+    pub(super) broadcast_after: u64,
 }
 
-// === impl Session ===
+// === impl TrackedSession ===
 
-impl Session {
+impl TrackedSession {
     pub(super) fn is_bound(&self) -> bool {
         self.is_bound
     }
@@ -56,28 +57,28 @@ impl Session {
     }
 
     fn has_arrived_at(&mut self, node: usize) {
-        (self.node, self.is_going) = (Some(node), false);
-        if self.moving == Moving::Leaves {
-            self.moving = Moving::Arrived;
+        (self.node, self.is_in_transit) = (Some(node), false);
+        if self.moving == MoveProgress::Leaves {
+            self.moving = MoveProgress::Arrived;
         }
     }
 
-    /// Whether it certainly gets copies.
+    /// Whether the session is certain to get carbon copies.
     pub(super) fn gets_copies(&self) -> bool {
-        self.carbons && self.is_bound && !self.may_end && self.moving == Moving::No
+        self.carbons && self.is_bound && !self.may_end && self.moving == MoveProgress::No
     }
 
-    /// Whether it takes messages for its account, if that is certain.
+    /// Whether the session takes messages for the bare JID, or `None` if that is uncertain.
     pub(super) fn takes(&self) -> Option<bool> {
         let (said, told) = self.takes;
         told.filter(|told| *told == said)
     }
 }
 
-// === impl Promises ===
+// === impl Checker ===
 
-impl Promises {
-    /// A session asks for its resource. Another one that has it will end.
+impl Checker {
+    /// Records a bind request. Any other session with the same resource will end.
     pub(crate) fn binds(&mut self, stream: StreamId, (jid, node): (&Jid, usize), carbons: bool) {
         let same = self
             .sessions
@@ -86,26 +87,26 @@ impl Promises {
         for former in same.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.may_end(former);
         }
-        let session = Session {
+        let session = TrackedSession {
             jid: jid.clone(),
             node: Some(node),
-            is_going: false,
+            is_in_transit: false,
             is_saved: false,
-            moving: Moving::No,
+            moving: MoveProgress::No,
             carbons,
             is_bound: false,
             may_end: false,
             is_away: false,
             takes: (false, Some(false)),
-            told_after: 0,
+            broadcast_after: 0,
         };
         self.sessions.insert(stream, session);
-        self.note(|| format!("   {stream:?} wants {jid}, carbons: {carbons}"));
+        self.log_event(|| format!("   {stream:?} wants {jid}, carbons: {carbons}"));
     }
 
-    /// It has got it, or not.
+    /// Records the result of a bind request.
     pub(crate) fn bound(&mut self, stream: StreamId, has_it: bool) {
-        self.note(|| format!("   {stream:?} has its resource: {has_it}"));
+        self.log_event(|| format!("   {stream:?} has its resource: {has_it}"));
         if !has_it {
             self.sessions.remove(&stream);
         } else if let Some(session) = self.sessions.get_mut(&stream) {
@@ -113,7 +114,7 @@ impl Promises {
         }
     }
 
-    /// Its home may give it nothing more.
+    /// Records that a session's home may stop delivering to it.
     pub(crate) fn may_end(&mut self, stream: StreamId) {
         if let Some(session) = self.sessions.get_mut(&stream) {
             session.may_end = true;
@@ -121,15 +122,15 @@ impl Promises {
         }
     }
 
-    /// It ends, and gives these rows back.
+    /// Records that a session ends and returns these rows.
     pub(crate) fn ends(&mut self, stream: StreamId, rows: &[RowId]) -> Vec<Hazard> {
-        self.note(|| format!("   {stream:?} ends and returns {rows:?}"));
+        self.log_event(|| format!("   {stream:?} ends and returns {rows:?}"));
         self.may_end(stream);
         let Some(session) = self.sessions.remove(&stream) else {
             return Vec::new();
         };
         self.ended.insert(stream, session.jid.bare());
-        self.leave_near(&session.jid.bare(), rows);
+        self.rows_returned(&session.jid.bare(), rows);
         match (session.is_away, rows.is_empty()) {
             (false, _) => Vec::new(),
             (true, true) => vec![Hazard::Expired],
@@ -137,48 +138,48 @@ impl Promises {
         }
     }
 
-    /// Its client has lost its connection, or is back.
+    /// Records that a session's client has disconnected or reconnected.
     pub(crate) fn is_away(&mut self, (stream, node): (StreamId, usize), is_away: bool) {
-        self.note(|| format!("   {stream:?} is away: {is_away}"));
-        // The node that it has left may still say so.
-        let is_there = |it: &&mut Session| it.is_going || it.node.is_none_or(|it| it == node);
+        self.log_event(|| format!("   {stream:?} is away: {is_away}"));
+        // Ignore late reports from the session's former node.
+        let is_there = |it: &&mut TrackedSession| it.is_in_transit || it.node.is_none_or(|it| it == node);
         if let Some(session) = self.sessions.get_mut(&stream).filter(is_there) {
             session.is_away = is_away;
             session.has_arrived_at(node);
         }
     }
 
-    /// Homes may have fallen that knew which of them take messages.
-    pub(super) fn are_unknown(&mut self) {
+    /// Marks all priorities as uncertain, because the homes that knew them may be gone.
+    pub(super) fn forget_priorities(&mut self) {
         for session in self.sessions.values_mut() {
             session.takes.1 = None;
         }
     }
 
-    /// Its home hands it something, and so knows where it is.
-    pub(super) fn is_known(&mut self, stream: StreamId) {
+    /// Completes a session's move: a delivery shows that its home knows its new node.
+    pub(super) fn finish_move(&mut self, stream: StreamId) {
         if let Some(session) = self.sessions.get_mut(&stream)
-            && session.moving == Moving::Arrived
+            && session.moving == MoveProgress::Arrived
         {
-            session.moving = Moving::No;
+            session.moving = MoveProgress::No;
         }
     }
 
-    /// It is about to go to another node.
+    /// Records that a session is about to move to another node.
     pub(crate) fn is_suspended(&mut self, stream: StreamId) {
-        self.note(|| format!("   {stream:?} wants to go to another node"));
+        self.log_event(|| format!("   {stream:?} wants to go to another node"));
         if let Some(session) = self.sessions.get_mut(&stream) {
-            session.moving = Moving::Leaves;
+            session.moving = MoveProgress::Leaves;
             self.excuse_copies(stream, true);
         }
     }
 
-    /// It lives on another node from now on. Whether it gets copies.
+    /// Records that a session has arrived on a node. Returns whether it has enabled carbons.
     pub(crate) fn moves(&mut self, stream: StreamId, node: usize) -> bool {
-        self.note(|| format!("   {stream:?} has come to node {node}"));
+        self.log_event(|| format!("   {stream:?} has come to node {node}"));
         if let Some(account) = self.sessions.get(&stream).map(|it| it.jid.bare()) {
-            // It may be called again for what was on its way.
-            self.forget_calls(|gone| *gone == account);
+            // Messages that were in flight may trigger another push.
+            self.forget_pushes(|gone| *gone == account);
         }
         let session = self.sessions.get_mut(&stream);
         if session.is_some_and(|it| std::mem::take(&mut it.is_saved)) {
@@ -186,51 +187,51 @@ impl Promises {
         }
         let session = self.sessions.get_mut(&stream);
         session.is_some_and(|session| {
-            session.moving = Moving::Leaves;
+            session.moving = MoveProgress::Leaves;
             session.has_arrived_at(node);
             session.carbons
         })
     }
 
-    /// It is on its way to another node, unless it stays after all.
-    pub(crate) fn goes(&mut self, stream: StreamId) {
+    /// Records that a session is in transit to another node. The move may still be abandoned.
+    pub(crate) fn starts_transfer(&mut self, stream: StreamId) {
         if let Some(session) = self.sessions.get_mut(&stream) {
-            session.is_going = true;
+            session.is_in_transit = true;
         }
     }
 
-    /// A node has fallen, with all sessions there. Whether one that was on its way has as well, is known when it says something.
-    pub(super) fn fall_with(&mut self, node: usize) {
+    /// Removes the sessions of a node that has ended. The fate of a session in transit is unknown until it reports.
+    pub(super) fn remove_sessions_of(&mut self, node: usize) {
         for copied in self.copied.values_mut() {
-            let is_lost = |it: &Session| !it.is_going && it.node == Some(node);
+            let is_lost = |it: &TrackedSession| !it.is_in_transit && it.node == Some(node);
             (copied.expected).retain(|id| !self.sessions.get(id).is_some_and(is_lost));
         }
         self.sessions
-            .retain(|_, session| session.is_going || session.node != Some(node));
-        let going = self.sessions.values_mut().filter(|it| it.is_going);
+            .retain(|_, session| session.is_in_transit || session.node != Some(node));
+        let going = self.sessions.values_mut().filter(|it| it.is_in_transit);
         going.for_each(|session| session.node = None);
     }
 
-    /// Resolves the sessions that were on their way when a node ended, by whether the routing table still has them.
+    /// Resolves the sessions that were in transit when a node ended, by whether the routing table still has them.
     pub(crate) fn locate(&mut self, is_listed: impl Fn(&Jid, StreamId) -> bool) {
         self.sessions
             .retain(|id, session| session.node.is_some() || is_listed(&session.jid, *id));
         self.forget_lost_sessions();
     }
 
-    /// All nodes of a cluster have stopped, and will start one after the other.
+    /// Records that all nodes have stopped. They will start one after the other.
     pub(crate) fn stopped_fully(&mut self) {
         // Exception: a session cannot be reached until its node is back, and another one may answer before that.
         let handed = self.requests.values_mut().filter(|it| it.handed.is_some());
-        handed.for_each(|asked| asked.met_full_stop |= self.is_shared);
+        handed.for_each(|asked| asked.hit_full_stop |= self.is_clustered);
         self.sessions.values_mut().for_each(|it| it.is_saved = true);
     }
 
-    /// A node has saved its sessions although its stop ran out of time.
+    /// Records that a node has saved its sessions although its shutdown timed out.
     pub(crate) fn saved_late(&mut self) {
         // Exception: such a node drops the requests that still wait for the store.
         let requests = self.requests.values_mut();
-        requests.for_each(|asked| asked.met_full_stop |= asked.handed.is_none());
+        requests.for_each(|asked| asked.hit_full_stop |= asked.handed.is_none());
     }
 
     pub(super) fn forget_lost_sessions(&mut self) {
@@ -240,64 +241,64 @@ impl Promises {
             asked.is_left_to_client |= asked.handed.is_some_and(is_lost);
         }
         let living: BTreeSet<_> = self.sessions.values().map(|it| it.jid.clone()).collect();
-        self.had.retain(|(jid, _)| living.contains(jid));
+        self.client_has.retain(|(jid, _)| living.contains(jid));
     }
 
-    /// A client says what priority it has.
-    pub(super) fn says_priority(&mut self, presence: &Stanza) {
+    /// Records the priority in a client's presence.
+    pub(super) fn sends_presence(&mut self, presence: &Stanza) {
         let mut sessions = self.sessions.values_mut();
         if let Some(session) = sessions.find(|it| presence.from.as_ref() == Some(&it.jid)) {
-            session.takes.0 = reading::priority(presence) >= 0;
+            session.takes.0 = inspect::priority(presence) >= 0;
         }
     }
 
-    /// A client is told of a presence; of its own as well, when its home knows of it (RFC 6121 §4.2.2).
-    pub(super) fn is_told_of(&mut self, stream: StreamId, presence: &Stanza) {
+    /// Records a session's own reflected presence, which shows that its home has applied it (RFC 6121 §4.2.2).
+    pub(super) fn handed_presence(&mut self, stream: StreamId, presence: &Stanza) {
         if let Some(session) = self.sessions.get_mut(&stream)
             && presence.from.as_ref() == Some(&session.jid)
         {
-            let takes = reading::priority(presence) >= 0;
+            let takes = inspect::priority(presence) >= 0;
             if session.takes.1.replace(takes) != Some(takes) {
-                session.told_after = self.messages.keys().next_back().copied().unwrap_or(0);
+                session.broadcast_after = self.messages.keys().next_back().copied().unwrap_or(0);
             }
         }
     }
 
-    /// Notes which sessions there are.
-    pub(crate) fn note_sessions(&mut self) {
+    /// Prints all sessions to the event log.
+    pub(crate) fn log_sessions(&mut self) {
         let sessions = format!("{:?}", self.sessions);
-        self.note(|| sessions);
+        self.log_event(|| sessions);
     }
 
-    /// How many sessions there are, and how many of them wait for their clients.
+    /// Returns the number of sessions, and how many of them are detached.
     pub(crate) fn sessions(&self) -> (u64, u64) {
         let sessions = self.sessions.values();
         let away = sessions.clone().filter(|session| session.is_away);
         (sessions.count() as u64, away.count() as u64)
     }
 
-    pub(super) fn of(&self, account: &BareJid) -> impl Iterator<Item = (&StreamId, &Session)> {
+    pub(super) fn of(&self, account: &BareJid) -> impl Iterator<Item = (&StreamId, &TrackedSession)> {
         let sessions = self.sessions.iter();
         sessions.filter(|(_, session)| session.jid.bare_str() == account.as_str())
     }
 
-    /// The sessions with an address that a row is for, if it is for any, and whether they have it already.
+    /// Returns the sessions that a row is addressed to, if it has addressees, and whether each is already bound.
     pub(super) fn routed(
         &self,
         account: &BareJid,
         purpose: &Purpose,
     ) -> Option<Vec<(StreamId, bool)>> {
         let routed = purpose.routed().filter(|routed| !routed.is_empty())?;
-        let is_meant = |session: &Session| {
+        let is_addressee = |session: &TrackedSession| {
             let resource = session.jid.resource().unwrap_or_default();
             routed.iter().any(|one| one == resource)
         };
-        let sessions = self.of(account).filter(|(_, session)| is_meant(session));
+        let sessions = self.of(account).filter(|(_, session)| is_addressee(session));
         Some(sessions.map(|(id, it)| (*id, it.is_bound)).collect())
     }
 
-    /// Whether an account has a client that is there, and may take its messages.
-    pub(super) fn is_anybody_near(&self, account: &BareJid) -> bool {
+    /// Whether an account has a connected client that may take messages for the bare JID.
+    pub(super) fn is_attended(&self, account: &BareJid) -> bool {
         self.of(account)
             .any(|(_, session)| !session.is_away && session.takes() != Some(false))
     }

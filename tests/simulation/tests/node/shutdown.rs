@@ -1,4 +1,4 @@
-//! The orderly stop of a node, in the steps of the server's `run/node/shutdown.rs`.
+//! Graceful shutdown of a node, with the same steps as the server's `run/node/shutdown.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,28 +10,30 @@ use rookery_shards::SessionsToSave;
 use tokio::time::{sleep, timeout};
 
 use super::Node;
-use crate::cluster::Joined;
+use crate::cluster::ClusterHandle;
 
-/// The bound of each step: a fifth of the default `shutdown.timeout_seconds`.
+/// Timeout of each step: a fifth of the default `shutdown.timeout_seconds`.
 const STEP_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// The process closes its store and its threads. What it has written to other nodes arrives meanwhile.
+/// Time for the process to close its store and threads. Messages already written to other nodes arrive meanwhile.
 const EXIT_TIME: Duration = Duration::from_millis(100);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// How a node has stopped.
+/// Result of a graceful shutdown.
 #[derive(Debug)]
-pub(crate) struct Stopped {
-    /// The sessions that it has saved.
+pub(crate) struct ShutdownOutcome {
+    /// The serialised sessions.
     pub(crate) saved: Bytes,
     /// The first step that ran out of time. The node then drops unfinished work, as in a crash.
     pub(crate) late_step: Option<&'static str>,
 }
 
 impl Node {
-    /// Hands the sessions to other nodes or saves them, and finishes what is in flight. The log must say that this node drains.
-    pub(crate) async fn stop(&self) -> Stopped {
+    /// Moves the sessions to other nodes or saves them, and finishes in-flight work.
+    ///
+    /// The consensus log must already mark this node as draining.
+    pub(crate) async fn stop(&self) -> ShutdownOutcome {
         let mut late_step = None;
         let mut step = |name, is_done: bool| late_step = late_step.or((!is_done).then_some(name));
         let given = timeout(5 * STEP_TIMEOUT, self.give_sessions()).await;
@@ -46,7 +48,7 @@ impl Node {
         self.disconnect_component();
         let closed = timeout(STEP_TIMEOUT, self.services.all.close());
         step("services", closed.await.is_ok());
-        let peers = self.joined.as_ref().map(Joined::peer_sessions);
+        let peers = self.joined.as_ref().map(ClusterHandle::peer_sessions);
         let is_busy = async || {
             self.router.waits_for_nodes().await
                 || peers.as_ref().is_some_and(|it| !it.is_quiet())
@@ -64,12 +66,12 @@ impl Node {
             None => Bytes::new(),
         };
         sleep(EXIT_TIME).await;
-        Stopped { saved, late_step }
+        ShutdownOutcome { saved, late_step }
     }
 
     /// Moves the resumable sessions to other nodes. False if no other node serves.
     async fn give_sessions(&self) -> bool {
-        let Some(peers) = self.joined.as_ref().map(Joined::peer_sessions) else {
+        let Some(peers) = self.joined.as_ref().map(ClusterHandle::peer_sessions) else {
             return false;
         };
         peers.until_draining(true).await;
@@ -83,7 +85,7 @@ impl Node {
         let Some(saving) = saving else {
             let has_sessions = async || {
                 // The server waits for the connection of a session that is still binding, and closes it afterwards.
-                let is_binding = Arc::strong_count(&self.life.binding) > 1;
+                let is_binding = Arc::strong_count(&self.process.binding) > 1;
                 self.router.close_all(Close::SystemShutdown).await;
                 is_binding || self.router.sessions().await > 0
             };
@@ -94,7 +96,7 @@ impl Node {
     }
 }
 
-/// Waits until the node is not busy twice in a row. False if that takes too long.
+/// Waits until the node is idle in two consecutive polls. Returns false on timeout.
 async fn until_quiet(is_busy: impl AsyncFn() -> bool) -> bool {
     let quiet = async {
         let mut times = 0;

@@ -1,4 +1,4 @@
-//! The connections of clients: what they carry, and how they end.
+//! Client connections: opening, transferring data, and closing.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -9,13 +9,13 @@ use rookery_session::stream_management::{Resume, SmId};
 use rookery_session::{BindParameters, ConnectionId as SessionLink, SessionActor};
 use tokio::time::Instant;
 
-use super::{Link, World};
-use crate::connection::{Connection, Down, Up, look_for};
+use super::{ConnectionKey, Simulator};
+use crate::connection::{Connection, ToClient, ToServer, find_session};
 use crate::hazard::Hazard;
 use crate::promises::StreamId;
 
-impl World {
-    /// A client connects to any node that answers.
+impl Simulator {
+    /// Connects a client to a random open node.
     pub(super) fn connect(&mut self, at: usize) {
         let nodes = self.open_nodes();
         if !nodes.is_empty() {
@@ -24,43 +24,43 @@ impl World {
         }
     }
 
-    /// The nodes that take connections.
+    /// Returns the nodes that accept connections.
     pub(super) fn open_nodes(&self) -> Vec<usize> {
         let nodes = self.nodes.iter();
-        let open = nodes.filter(|node| node.is_open.get() && !node.life.is_frozen());
-        open.map(|node| node.life.node).collect()
+        let open = nodes.filter(|node| node.is_open.get() && !node.process.is_frozen());
+        open.map(|node| node.process.node).collect()
     }
 
     pub(crate) fn connect_to(&mut self, at: usize, node: usize) {
         self.connected += 1;
-        let connection = Connection::new(&self.history, at, node);
+        let connection = Connection::new(&self.context, at, node);
         let client = &mut self.clients[at];
         client.is_stalled = false;
-        connection.borrow_mut().up.push_back(client.open());
+        connection.borrow_mut().to_server.push_back(client.open());
         self.links[at] = Some(self.connected);
         self.connections.insert(self.connected, connection);
     }
 
-    /// The connection is lost, and with it what is on its way. The server notices later.
+    /// Cuts a client's connection, which loses data in transit. The server notices later.
     pub(crate) fn cut(&mut self, at: usize) {
         let Some(link) = self.links[at].take() else {
             return;
         };
-        self.history.met(Hazard::ConnectionCut);
-        self.history.promises().note(|| format!("cut {link}"));
-        self.clients[at].is_cut();
+        self.context.record(Hazard::ConnectionCut);
+        self.context.checker().log_event(|| format!("cut {link}"));
+        self.clients[at].on_connection_lost();
         if let Some(connection) = self.connections.get(&link) {
             let mut connection = connection.borrow_mut();
-            let kept = self.random.below(connection.up.len() + 1);
-            if connection.up.len() > kept || !connection.down.is_empty() {
-                self.history.met(Hazard::CutWithStanzasOnTheWire);
+            let kept = self.random.below(connection.to_server.len() + 1);
+            if connection.to_server.len() > kept || !connection.to_client.is_empty() {
+                self.context.record(Hazard::CutWithStanzasOnTheWire);
             }
-            connection.up.truncate(kept);
-            connection.is_up = false;
+            connection.to_server.truncate(kept);
+            connection.is_client_open = false;
         }
     }
 
-    /// A node is gone, and with it all connections to it.
+    /// Removes all connections of a node whose process has ended.
     pub(super) fn forget_all_at(&mut self, node: usize) {
         let lost = self.connections.iter();
         let lost = lost.filter(|(_, connection)| connection.borrow().node == node);
@@ -69,31 +69,31 @@ impl World {
         }
     }
 
-    /// A node that stops closes the connections that have no session yet.
+    /// Closes the connections that have no session yet, as a stopping node does.
     pub(super) fn close_unbound_at(&mut self, node: usize) {
         for (link, connection) in self.connections.clone() {
             let mut connection = connection.borrow_mut();
             if connection.node == node && !connection.has_session() {
-                connection.let_session_go(false);
+                connection.detach_session(false);
                 drop(connection);
                 self.forget(link);
             }
         }
     }
 
-    /// The connection is gone on both sides.
-    pub(super) fn forget(&mut self, link: Link) {
+    /// Removes a connection on both sides.
+    pub(super) fn forget(&mut self, link: ConnectionKey) {
         let Some(connection) = self.connections.remove(&link) else {
             return;
         };
         let client = connection.borrow().client;
         if self.links[client] == Some(link) {
             self.links[client] = None;
-            self.clients[client].is_cut();
+            self.clients[client].on_connection_lost();
         }
     }
 
-    /// Something happens at one of the connections where something can.
+    /// Advances a random connection that has pending work.
     pub(super) fn connection_acts(&mut self) {
         let links = self.connections.keys().copied();
         let busy: Vec<_> = links.filter(|link| self.has_more(*link)).collect();
@@ -104,29 +104,28 @@ impl World {
         }
     }
 
-    /// Whether something can happen at a connection.
-    fn has_more(&self, link: Link) -> bool {
+    /// Whether a connection has pending work.
+    fn has_more(&self, link: ConnectionKey) -> bool {
         let connection = self.connections[&link].borrow();
-        if self.nodes[connection.node].life.is_frozen() {
+        if self.nodes[connection.node].process.is_frozen() {
             return false;
         }
-        !connection.up.is_empty() || !connection.is_up || self.can_read(link)
+        !connection.to_server.is_empty() || !connection.is_client_open || self.can_read(link)
     }
 
-    /// Whether there is something to read for a client, which reads.
-    fn can_read(&self, link: Link) -> bool {
+    /// Whether the client has data to read and is not stalled.
+    fn can_read(&self, link: ConnectionKey) -> bool {
         let connection = self.connections[&link].borrow();
         let client = connection.client;
         let reads = self.links[client] == Some(link) && !self.clients[client].is_stalled;
-        reads && !connection.down.is_empty()
+        reads && !connection.to_client.is_empty()
     }
 
-    /// The server reads a few things that a client has written, or the client reads what the server has; or the server notices
-    /// that it is gone.
-    fn carry(&mut self, link: Link, count: usize) {
-        let (has_written, is_up) = {
+    /// Advances a connection: one side reads up to `count` items, or the server notices that the client is gone.
+    fn carry(&mut self, link: ConnectionKey, count: usize) {
+        let (has_written, is_client_open) = {
             let connection = self.connections[&link].borrow();
-            (!connection.up.is_empty(), connection.is_up)
+            (!connection.to_server.is_empty(), connection.is_client_open)
         };
         let reads = self.can_read(link) && (!has_written || self.random.happens(500));
         if reads {
@@ -135,14 +134,14 @@ impl World {
             }
         } else if has_written {
             self.server_reads(link, count);
-        } else if !is_up {
-            self.connections[&link].borrow_mut().let_session_go(false);
+        } else if !is_client_open {
+            self.connections[&link].borrow_mut().detach_session(false);
             self.forget(link);
         }
     }
 
-    /// Everybody reads and acknowledges what there is. Whether there was anything.
-    pub(super) fn everybody_reads(&mut self) -> bool {
+    /// Advances all connections, or has clients acknowledge if all are idle. Returns whether anything happened.
+    pub(super) fn pump_connections(&mut self) -> bool {
         let links = self.connections.keys().copied();
         let busy: Vec<_> = links.filter(|link| self.has_more(*link)).collect();
         for link in &busy {
@@ -157,14 +156,14 @@ impl World {
         is_news
     }
 
-    /// The server reads what a client has written, up to the first thing that it has to answer before it reads on.
-    fn server_reads(&mut self, link: Link, count: usize) {
+    /// Has the server read a client's input, up to the first item that it must answer before it reads more.
+    fn server_reads(&mut self, link: ConnectionKey, count: usize) {
         let connection = Rc::clone(&self.connections[&link]);
         let mut written = Vec::new();
         let mut next = None;
         while written.len() < count {
-            match connection.borrow_mut().up.pop_front() {
-                Some(one @ (Up::Stanza(_) | Up::Nonza(_))) => written.push(one),
+            match connection.borrow_mut().to_server.pop_front() {
+                Some(one @ (ToServer::Stanza(_) | ToServer::Nonza(_))) => written.push(one),
                 other => {
                     next = other;
                     break;
@@ -172,13 +171,13 @@ impl World {
             }
         }
         if !written.is_empty() {
-            connection.borrow_mut().pass_on(written);
+            connection.borrow_mut().forward(written);
         }
         match next {
-            Some(Up::Bind) => self.bind(&connection),
-            Some(Up::Resume(id, handled)) => self.resume(&connection, id, handled),
-            Some(Up::End) => {
-                connection.borrow_mut().let_session_go(true);
+            Some(ToServer::Bind) => self.bind(&connection),
+            Some(ToServer::Resume(id, handled)) => self.resume(&connection, id, handled),
+            Some(ToServer::End) => {
+                connection.borrow_mut().detach_session(true);
                 self.forget(link);
             }
             _ => {}
@@ -212,34 +211,34 @@ impl World {
         connection.attach(actor, SessionLink::default(), budget);
     }
 
-    /// A client asks for its stream.
+    /// Handles a client's `<resume/>`.
     fn resume(&mut self, connection: &Rc<RefCell<Connection>>, previous: SmId, handled: u32) {
         let mut asking = connection.borrow_mut();
         let client = &self.clients[asking.client];
         asking.stream = client.stream.as_ref().map(|stream| stream.id);
         asking.asked = Some(Instant::now());
         let sessions = Arc::clone(&self.nodes[asking.node].sessions);
-        asking.asker = Some((client.account.clone(), sessions));
+        asking.resumer = Some((client.account.clone(), sessions));
         drop(asking);
-        look_for(connection, Resume { previous, handled });
+        find_session(connection, Resume { previous, handled });
     }
 
-    /// A client reads one thing.
-    fn client_reads(&mut self, link: Link) {
+    /// Has the client read one item.
+    fn client_reads(&mut self, link: ConnectionKey) {
         let Some(connection) = self.connections.get(&link) else {
             return;
         };
         let mut connection = connection.borrow_mut();
-        let Some(what) = connection.down.pop_front() else {
+        let Some(what) = connection.to_client.pop_front() else {
             return;
         };
-        if let Down::Stanza(delivery, false) = &what {
+        if let ToClient::Stanza(delivery, false) = &what {
             connection.has_written(delivery);
         }
         let (stream, client) = (connection.stream, &mut self.clients[connection.client]);
-        let goes_on = client.read(what, stream, &mut connection.up);
+        let is_open = client.read(what, stream, &mut connection.to_server);
         drop(connection);
-        if !goes_on {
+        if !is_open {
             self.forget(link);
         }
     }

@@ -1,4 +1,4 @@
-//! What all nodes agree on: one entry after the other.
+//! Model of Raft: one ordered log of commands that all nodes share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,25 +9,24 @@ use tokio::sync::Notify;
 
 pub(super) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
 
-/// The log, and the table of whoever leads, which has each entry at once.
+/// The committed log and the leader's routing table, which applies each entry immediately.
 #[derive(Debug, Default)]
-pub(super) struct Agreed {
+pub(super) struct ConsensusLog {
     log: Mutex<Vec<Command>>,
-    length: Count,
+    length: Watermark,
     pub(super) table: Table,
 }
 
-/// A number that grows, and that others wait for. It wakes them in the order in which they came, so that a history can be
-/// played again.
+/// Increasing counter that tasks can wait for. It wakes them in arrival order, so that runs are reproducible.
 #[derive(Debug, Default)]
-pub(super) struct Count {
+pub(super) struct Watermark {
     number: AtomicUsize,
     grown: Notify,
 }
 
-// === impl Agreed ===
+// === impl ConsensusLog ===
 
-impl Agreed {
+impl ConsensusLog {
     pub(super) fn admit(&self, node: usize) -> MemberId {
         let (_, answer) = self.add(Command::Admit {
             admission: node as u64,
@@ -40,7 +39,7 @@ impl Agreed {
         }
     }
 
-    /// Adds an entry: its index, and what its proposer is answered.
+    /// Commits an entry. Returns its index and the answer for its proposer.
     pub(super) fn add(&self, command: Command) -> (usize, Answer) {
         let mut log = self.log.lock();
         log.push(command.clone());
@@ -56,21 +55,21 @@ impl Agreed {
         self.log.lock().clone()
     }
 
-    /// The entry at an index, when there is one.
+    /// Waits for the entry at an index.
     pub(super) async fn entry(&self, index: usize) -> Command {
         self.length.reaches(index).await;
         self.log.lock()[index - 1].clone()
     }
 }
 
-/// Where a node is reached.
+/// Returns the cluster address of a node.
 pub(super) fn address(node: usize) -> Arc<str> {
     format!("node-{node}").into()
 }
 
-// === impl Count ===
+// === impl Watermark ===
 
-impl Count {
+impl Watermark {
     pub(super) fn get(&self) -> usize {
         self.number.load(Ordering::SeqCst)
     }

@@ -1,4 +1,4 @@
-//! What the homes of a node and other nodes tell each other, and the mistakes that are made there.
+//! Wrappers around the ports between nodes. They report to the checker and apply the mutants.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,79 +14,79 @@ use rookery_delivery::{
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::sleep;
 
-use super::homes::Homes;
-use super::port::Port;
+use super::homes::InstrumentedHomes;
+use super::port::InstrumentedPort;
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::mistake::Mistake;
+use crate::context::RunContext;
+use crate::mutant::Mutant;
 use crate::promises::StreamId;
-use crate::reading;
+use crate::inspect;
 
-/// The other nodes, as the homes of one see them.
+/// The `Nodes` port through which a node's homes send to other nodes.
 #[derive(Debug)]
-pub(super) struct Others {
-    pub(super) history: Arc<History>,
+pub(super) struct InstrumentedNodes {
+    pub(super) context: Arc<RunContext>,
     pub(super) node: usize,
     pub(super) nodes: Arc<dyn Nodes>,
 }
 
-/// The homes of a node, as others see them.
+/// The `ClusterHandler` through which a node's homes receive from other nodes.
 #[derive(Debug)]
-pub(super) struct Receiving {
-    pub(super) homes: Homes,
+pub(super) struct InstrumentedHandler {
+    pub(super) homes: InstrumentedHomes,
     pub(super) handler: Arc<dyn ClusterHandler>,
 }
 
-/// The other nodes, as the sessions of one see them.
+/// The `SessionTransfer` port through which sessions move to other nodes.
 #[derive(Debug)]
-pub(super) struct Moving {
-    pub(super) history: Arc<History>,
+pub(super) struct InstrumentedTransfer {
+    pub(super) context: Arc<RunContext>,
     pub(super) session_transfer: Arc<dyn SessionTransfer>,
 }
 
-/// The sessions of a node, as others see them.
+/// The `LocalSessions` port through which other nodes reach this node's sessions.
 #[derive(Debug)]
-pub(super) struct Sessions {
-    pub(super) homes: Homes,
+pub(super) struct InstrumentedSessions {
+    pub(super) homes: InstrumentedHomes,
     pub(super) local_sessions: rookery_session::NodeSessions,
 }
 
-// === impl Others ===
+// === impl InstrumentedNodes ===
 
-impl Others {
-    /// Tells the checker of errors, which may be lost on their way.
+impl InstrumentedNodes {
+    /// Reports error stanzas to the checker, because they may be lost in transit.
     fn observe(&self, to: NodeId, message: &PeerMessage) {
-        let mut promises = self.history.promises();
-        promises.note(|| {
+        let mut checker = self.context.checker();
+        checker.log_event(|| {
             format!(
                 "   post from node {} to run {}: {}",
                 self.node,
                 to.0,
-                reading::peer_message(message)
+                inspect::peer_message(message)
             )
         });
         match message {
-            PeerMessage::Stanzas(Stanzas::One(stanza, _)) => promises.may_be_refusal(stanza),
+            PeerMessage::Stanzas(Stanzas::One(stanza, _)) => checker.may_be_refusal(stanza),
             PeerMessage::ToSession(_, ToSession::Deliver(batch)) => {
                 for delivery in batch {
-                    promises.may_be_refusal(&delivery.stanza);
+                    checker.may_be_refusal(&delivery.stanza);
                 }
             }
             PeerMessage::Recall(key) if key.domain() != super::HOST => {
-                self.history.met(Hazard::ServiceHomeRecalled);
+                self.context.record(Hazard::ServiceHomeRecalled);
             }
             _ => {}
         }
     }
 
-    /// Whether this mistake is made now.
-    fn makes(&self, mistake: Mistake) -> bool {
-        self.history.has(mistake)
-            && (self.history).node_chance("mistake", self.node, |chance| chance.happens(50))
+    /// Whether this mutant is active and triggers on this call.
+    fn triggers(&self, mutant: Mutant) -> bool {
+        self.context.has(mutant)
+            && (self.context).with_node_rng("mistake", self.node, |rng| rng.happens(50))
     }
 }
 
-impl Nodes for Others {
+impl Nodes for InstrumentedNodes {
     fn own(&self) -> NodeId {
         self.nodes.own()
     }
@@ -121,7 +121,7 @@ impl Nodes for Others {
 
     fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>> {
         if let PeerMessage::Stanzas(Stanzas::One(stanza, _)) = &envelope.message
-            && self.makes(Mistake::SendTwice)
+            && self.triggers(Mutant::SendTwice)
         {
             let again = PeerMessage::Stanzas(Stanzas::One(stanza.clone(), None));
             drop(self.nodes.post(to, again.into()));
@@ -129,13 +129,13 @@ impl Nodes for Others {
         self.observe(to, &envelope.message);
         let posted = self.nodes.post(to, envelope);
         if posted.is_err() {
-            self.history.met(Hazard::QueueOfNodeFull);
+            self.context.record(Hazard::PeerQueueFull);
         }
         posted
     }
 
     fn settled(&self, by: NodeId) -> u64 {
-        if self.history.has(Mistake::SendAhead) {
+        if self.context.has(Mutant::SendAhead) {
             return u64::MAX;
         }
         self.nodes.settled(by)
@@ -146,50 +146,50 @@ impl Nodes for Others {
     }
 
     fn released(&self, session: &SessionKey) {
-        if !self.history.has(Mistake::KeepResource) {
+        if !self.context.has(Mutant::KeepResource) {
             self.nodes.released(session);
         }
     }
 }
 
-// === impl Receiving ===
+// === impl InstrumentedHandler ===
 
-impl Receiving {
-    /// A session registers, and something is not said of it.
+impl InstrumentedHandler {
+    /// Applies the mutants that omit part of a session's registration.
     fn forget(&self, session: &mut Registration) {
-        if self.homes.history.has(Mistake::RegisterWithoutState) {
+        if self.homes.context.has(Mutant::RegisterWithoutState) {
             session.state.clear();
         }
-        if self.homes.history.has(Mistake::RegisterWithoutRows) {
+        if self.homes.context.has(Mutant::RegisterWithoutRows) {
             session.unconfirmed.clear();
         }
     }
 
-    fn plant(&self, messages: &mut Vec<Envelope>) {
-        let (history, node) = (&self.homes.history, self.homes.node);
-        let happens = || history.node_chance("planted", node, |chance| chance.happens(50));
-        if history.has(Mistake::ReceiveBackwards) {
+    fn mutate(&self, messages: &mut Vec<Envelope>) {
+        let (context, node) = (&self.homes.context, self.homes.node);
+        let happens = || context.with_node_rng("planted", node, |rng| rng.happens(50));
+        if context.has(Mutant::ReceiveBackwards) {
             messages.reverse();
         }
         for envelope in messages {
             match &mut envelope.message {
                 PeerMessage::Returned(back) if !back.unbegun.is_empty() => {
-                    history.met(Hazard::Returned);
+                    context.record(Hazard::StanzasReturned);
                 }
                 PeerMessage::Register(_, sessions) => {
-                    history.met(Hazard::HomeRebuilt);
+                    context.record(Hazard::HomeRebuilt);
                     for session in sessions {
                         self.forget(session);
                     }
                 }
                 PeerMessage::ToSession(_, ToSession::Deliver(batch))
-                    if history.has(Mistake::LoseCopyBetweenNodes) =>
+                    if context.has(Mutant::LoseCopyBetweenNodes) =>
                 {
                     batch.retain(|it| !it.custody.is_copy() || !happens());
                 }
                 PeerMessage::Stanzas(Stanzas::One(stanza, _))
-                    if history.has(Mistake::LoseBetweenNodes)
-                        && reading::number(stanza).is_some()
+                    if context.has(Mutant::LoseBetweenNodes)
+                        && inspect::number(stanza).is_some()
                         && happens() =>
                 {
                     stanza.to = Some("nobody@sim.example".parse().unwrap());
@@ -200,11 +200,11 @@ impl Receiving {
     }
 }
 
-impl ClusterHandler for Receiving {
+impl ClusterHandler for InstrumentedHandler {
     fn receive(&self, from: NodeId, mut messages: Vec<Envelope>) -> BoxFuture<'_, ()> {
         async move {
-            self.homes.life.goes_on().await;
-            self.plant(&mut messages);
+            self.homes.process.until_running().await;
+            self.mutate(&mut messages);
             self.handler.receive(from, messages).await;
         }
         .boxed()
@@ -212,14 +212,14 @@ impl ClusterHandler for Receiving {
 
     fn fell(&self, node: NodeId, mut unsettled: Vec<Envelope>) -> BoxFuture<'_, ()> {
         async move {
-            self.homes.life.goes_on().await;
-            let history = &self.homes.history;
-            history.met_all(vec![Hazard::TakenBack; unsettled.len()]);
-            if history.has(Mistake::ForgetUnsettled) {
+            self.homes.process.until_running().await;
+            let context = &self.homes.context;
+            context.record_all(vec![Hazard::UnsettledTakenBack; unsettled.len()]);
+            if context.has(Mutant::ForgetUnsettled) {
                 unsettled.clear();
             }
-            // The homes are busy with other things, and do not know it yet.
-            let late = history.node_chance("fell", self.homes.node, |chance| chance.below(200));
+            // Busy homes learn of the crash late.
+            let late = context.with_node_rng("fell", self.homes.node, |rng| rng.below(200));
             sleep(Duration::from_millis(late as u64)).await;
             self.handler.fell(node, unsettled).await;
         }
@@ -235,7 +235,7 @@ impl ClusterHandler for Receiving {
     }
 
     fn moved(&self, account: BareJid) -> BoxFuture<'_, ()> {
-        self.homes.history.met(Hazard::HomeMoved);
+        self.homes.context.record(Hazard::HomeMoved);
         self.handler.moved(account)
     }
 
@@ -248,9 +248,9 @@ impl ClusterHandler for Receiving {
     }
 }
 
-// === impl Moving ===
+// === impl InstrumentedTransfer ===
 
-impl SessionTransfer for Moving {
+impl SessionTransfer for InstrumentedTransfer {
     fn fetch(&self, account: &BareJid, stream: &str) -> BoxFuture<'static, Result<(), MoveError>> {
         self.session_transfer.fetch(account, stream)
     }
@@ -269,14 +269,14 @@ impl SessionTransfer for Moving {
         to: NodeId,
         written: Bytes,
     ) -> BoxFuture<'static, Result<(), MoveError>> {
-        self.history.promises().goes(StreamId(session.id.0));
+        self.context.checker().starts_transfer(StreamId(session.id.0));
         self.session_transfer.go(session, to, written)
     }
 }
 
-// === impl Sessions ===
+// === impl InstrumentedSessions ===
 
-impl LocalSessions for Sessions {
+impl LocalSessions for InstrumentedSessions {
     fn streams(&self, age: Duration) -> Vec<(BareJid, Box<str>)> {
         self.local_sessions.streams(age)
     }
@@ -293,13 +293,13 @@ impl LocalSessions for Sessions {
 
     fn take(&self, session: &SessionKey, written: &[u8]) -> Option<ReceivedSession> {
         let arrived = self.local_sessions.take(session, written)?;
-        if self.homes.life.is_over() {
+        if self.homes.process.is_dead() {
             return None;
         }
-        let (history, node) = (&self.homes.history, self.homes.node);
-        history.met(Hazard::SessionMoved);
-        let carbons = history.promises().moves(StreamId(session.id.0), node);
-        let port = Port::new((session.clone(), carbons), arrived.port, self.homes.clone());
+        let (context, node) = (&self.homes.context, self.homes.node);
+        context.record(Hazard::SessionMoved);
+        let carbons = context.checker().moves(StreamId(session.id.0), node);
+        let port = InstrumentedPort::new((session.clone(), carbons), arrived.port, self.homes.clone());
         Some(ReceivedSession {
             port: Arc::new(port),
             ..arrived

@@ -1,4 +1,4 @@
-//! A feature that calls the clients of an account (XEP-0357), and says for which messages.
+//! Stand-in for push notifications (XEP-0357).
 
 use std::sync::Arc;
 
@@ -8,27 +8,27 @@ use rookery_extension::{
 use rookery_stanza::{Jid, StanzaError};
 
 use crate::hazard::Hazard;
-use crate::history::History;
-use crate::node::Life;
-use crate::reading;
+use crate::context::RunContext;
+use crate::node::NodeProcess;
+use crate::inspect;
 
-/// The feature, on one node.
+/// Feature that reports to the checker which messages trigger a push notification.
 #[derive(Debug)]
-pub(crate) struct Calls {
-    history: Arc<History>,
-    life: Arc<Life>,
+pub(crate) struct PushObserver {
+    context: Arc<RunContext>,
+    process: Arc<NodeProcess>,
 }
 
-impl Calls {
-    pub(crate) fn new(history: &Arc<History>, life: &Arc<Life>) -> Self {
+impl PushObserver {
+    pub(crate) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>) -> Self {
         Self {
-            history: Arc::clone(history),
-            life: Arc::clone(life),
+            context: Arc::clone(context),
+            process: Arc::clone(process),
         }
     }
 }
 
-impl Feature for Calls {
+impl Feature for PushObserver {
     fn spec(&self) -> Spec {
         Spec {
             name: "calls",
@@ -41,19 +41,19 @@ impl Feature for Calls {
     }
 }
 
-impl WaitingMessageHandler for Calls {
+impl WaitingMessageHandler for PushObserver {
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
-        if self.life.is_over() {
+        if self.process.is_dead() {
             return Vec::new();
         }
         let numbers = messages
             .iter()
-            .filter_map(|message| reading::number(message.stanza));
+            .filter_map(|message| inspect::number(message.stanza));
         for number in numbers {
-            self.history.met(Hazard::ClientCalled);
-            self.history.promises().called(account.jid, number);
+            self.context.record(Hazard::PushSent);
+            self.context.checker().pushed(account.jid, number);
         }
-        // Something that changes nothing: what nobody was called for is told again.
+        // Return a no-op order: without one, the home reports these messages again.
         vec![Order::Unfollow("calls")]
     }
 

@@ -12,14 +12,14 @@ use rookery_delivery::{
 use rookery_stanza::{BareJid, Jid};
 use tokio::sync::Notify;
 
-use super::{COMPONENT, Life, REMOTE_USER};
-use crate::history::History;
+use super::{COMPONENT, NodeProcess, REMOTE_USER};
+use crate::context::RunContext;
 
 /// An ordered queue to a peer outside the cluster.
 #[derive(Debug)]
-pub(crate) struct Socket {
-    history: Arc<History>,
-    life: Arc<Life>,
+pub(crate) struct ExternalLink {
+    context: Arc<RunContext>,
+    process: Arc<NodeProcess>,
     is_component: bool,
     /// Whether the component is connected to this node.
     pub(crate) is_connected: AtomicBool,
@@ -32,11 +32,11 @@ pub(crate) struct Socket {
     pub(super) nodes: OnceLock<Arc<dyn Nodes>>,
 }
 
-impl Socket {
-    pub(super) fn new(history: &Arc<History>, life: &Arc<Life>, is_component: bool) -> Arc<Self> {
+impl ExternalLink {
+    pub(super) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>, is_component: bool) -> Arc<Self> {
         Arc::new(Self {
-            history: Arc::clone(history),
-            life: Arc::clone(life),
+            context: Arc::clone(context),
+            process: Arc::clone(process),
             is_component,
             is_connected: AtomicBool::new(false),
             queue: Mutex::default(),
@@ -52,28 +52,28 @@ impl Socket {
         self.queue.lock().is_empty()
     }
 
-    /// Writes what is queued, after the name of the remote domain is resolved.
+    /// Writes the queued stanzas, once the name of the remote domain is resolved.
     #[expect(clippy::infinite_loop, reason = "it ends with the run")]
     pub(super) async fn write(self: Arc<Self>, inlet: Arc<dyn ServiceInlet>) {
         self.queued.notified().await;
         if !self.is_component {
-            self.history.resolve(self.life.node, 4000).await;
+            self.context.resolve(self.process.node, 4000).await;
             self.is_connecting.store(false, Ordering::Relaxed);
         }
         loop {
             while !self.is_empty() {
-                let down_until = *self.history.link_down_until.lock();
+                let down_until = *self.context.link_down_until.lock();
                 if let Some(until) = down_until.filter(|_| !self.is_component) {
                     self.is_connecting.store(true, Ordering::Relaxed);
                     tokio::time::sleep_until(until).await;
                     self.is_connecting.store(false, Ordering::Relaxed);
                 }
-                self.history.pause("socket", self.life.node).await;
-                self.life.goes_on().await;
-                // One write takes all that is queued.
+                self.context.pause("socket", self.process.node).await;
+                self.process.until_running().await;
+                // One write empties the queue.
                 for written in std::mem::take(&mut *self.queue.lock()) {
-                    let hazard = self.history.promises().outside_reads(&written.stanza);
-                    self.history.met_all(hazard.into_iter().collect());
+                    let hazard = self.context.checker().outside_reads(&written.stanza);
+                    self.context.record_all(hazard.into_iter().collect());
                     inlet.written(written.stanza.kind);
                 }
             }
@@ -82,7 +82,7 @@ impl Socket {
     }
 }
 
-impl Service for Socket {
+impl Service for ExternalLink {
     fn domains(&self) -> Vec<String> {
         let domain = self.is_component.then(|| COMPONENT.to_owned());
         domain.into_iter().collect()

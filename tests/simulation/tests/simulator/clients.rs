@@ -1,4 +1,4 @@
-//! What clients do.
+//! Actions of the simulated clients.
 
 use std::cell::RefMut;
 use std::collections::VecDeque;
@@ -7,16 +7,16 @@ use rookery_archive::{Copies, Side, Treatment};
 use rookery_stanza::{IqType, Jid, MessageType, Stanza, ns};
 use rookery_xml::Element;
 
-use super::{ACCOUNTS, World, account};
-use crate::client::{Acks, Client};
-use crate::connection::{Up, management};
+use super::{ACCOUNTS, Simulator, account};
+use crate::client::{AckPolicy, Client};
+use crate::connection::{ToServer, management};
 use crate::node::{COMPONENT, HOST, PUBSUB, REMOTE_USER, rooms};
-use crate::promises::{Asked, Sent, StreamId};
+use crate::promises::{TrackedRequest, TrackedMessage, StreamId};
 use crate::stanzas;
 
-impl World {
-    /// Each account has a few clients.
-    pub(super) fn begin(&mut self) {
+impl Simulator {
+    /// Creates one to three clients for each account.
+    pub(super) fn create_clients(&mut self) {
         for account in ACCOUNTS {
             let count = 1 + self.random.below(3);
             for resource in &["one", "two", "three"][..count] {
@@ -30,33 +30,33 @@ impl World {
     pub(super) fn client(&mut self, name: &str, resource: &str) -> Client {
         let account = account(name);
         Client {
-            history: self.history.clone(),
+            context: self.context.clone(),
             jid: account.with_resource(resource).unwrap(),
             account,
-            manages: self.random.happens(750),
+            uses_sm: self.random.happens(750),
             carbons: self.random.happens(600),
             priority: self.random.pick(&[-1, 0, 0, 0, 1]),
             acks: self.random.pick(&[
-                Acks::Never,
-                Acks::Sometimes,
-                Acks::WhenAsked,
-                Acks::WhenAsked,
+                AckPolicy::Never,
+                AckPolicy::Sometimes,
+                AckPolicy::WhenAsked,
+                AckPolicy::WhenAsked,
             ]),
-            is_guest: true,
+            joins_services: true,
             is_stalled: false,
             is_resuming: false,
             stream: None,
         }
     }
 
-    /// One that takes whatever is left for an account.
+    /// Creates the client that collects an account's remaining messages at the end of a run.
     pub(super) fn last_client(&mut self, account: &str) -> Client {
         Client {
-            manages: true,
+            uses_sm: true,
             carbons: false,
             priority: 10,
-            acks: Acks::WhenAsked,
-            is_guest: false,
+            acks: AckPolicy::WhenAsked,
+            joins_services: false,
             ..self.client(account, "last")
         }
     }
@@ -68,10 +68,10 @@ impl World {
             }
             return;
         }
-        let setup = self.history.setup;
+        let setup = self.context.setup;
         if setup.has_rooms && self.random.happens(200) {
             let room = self.random.below(rooms().len());
-            return self.speak(at, room);
+            return self.send_to_room(at, room);
         }
         if setup.has_services && self.random.happens(200) {
             let service = self.random.pick(&[REMOTE_USER, COMPONENT, PUBSUB]);
@@ -85,11 +85,11 @@ impl World {
                 let priority = self.random.pick(&[-1, 0, 0, 1, 5]);
                 self.set_priority(at, priority);
             }
-            13..=24 if self.clients[at].acks == Acks::Sometimes => {
+            13..=24 if self.clients[at].acks == AckPolicy::Sometimes => {
                 self.acknowledge(at);
             }
-            25..=34 => self.request(at),
-            35..=45 => self.ask(at),
+            25..=34 => self.request_ack(at),
+            35..=45 => self.send_iq(at),
             _ => {
                 for _ in 0..=self.random.below(3) {
                     self.send(at);
@@ -98,78 +98,78 @@ impl World {
         }
     }
 
-    /// A client that can write, and what it has written.
-    fn writer(&mut self, at: usize) -> Option<(&mut Client, RefMut<'_, VecDeque<Up>>)> {
+    /// Returns a client and its output buffer, if the client can send.
+    fn writer(&mut self, at: usize) -> Option<(&mut Client, RefMut<'_, VecDeque<ToServer>>)> {
         let connection = self.connections.get(&self.links[at]?)?;
         let client = &mut self.clients[at];
-        let up = RefMut::map(connection.borrow_mut(), |connection| &mut connection.up);
-        client.is_online().then_some((client, up))
+        let to_server = RefMut::map(connection.borrow_mut(), |connection| &mut connection.to_server);
+        client.is_online().then_some((client, to_server))
     }
 
     pub(crate) fn log_out(&mut self, at: usize) {
-        let Some((client, mut up)) = self.writer(at) else {
+        let Some((client, mut to_server)) = self.writer(at) else {
             return;
         };
-        up.push_back(Up::End);
-        client.has_ended();
-        drop(up);
+        to_server.push_back(ToServer::End);
+        client.on_stream_end();
+        drop(to_server);
         self.links[at] = None;
     }
 
     pub(crate) fn set_priority(&mut self, at: usize, priority: i8) {
-        if let Some((client, mut up)) = self.writer(at) {
+        if let Some((client, mut to_server)) = self.writer(at) {
             client.priority = priority;
             let presence = client.presence();
-            client.say(presence, &mut up);
+            client.send(presence, &mut to_server);
         }
     }
 
     pub(super) fn acknowledge(&mut self, at: usize) -> bool {
         self.writer(at)
-            .is_some_and(|(client, mut up)| client.acknowledge(&mut up))
+            .is_some_and(|(client, mut to_server)| client.acknowledge(&mut to_server))
     }
 
-    /// Asks how much the server has handled.
-    fn request(&mut self, at: usize) {
-        if let Some((client, mut up)) = self.writer(at)
-            && client.manages
+    /// Sends `<r/>`.
+    fn request_ack(&mut self, at: usize) {
+        if let Some((client, mut to_server)) = self.writer(at)
+            && client.uses_sm
         {
-            up.push_back(Up::Nonza(management("r")));
+            to_server.push_back(ToServer::Nonza(management("r")));
         }
     }
 
-    /// Asks the host, or another client.
-    fn ask(&mut self, at: usize) {
+    /// Sends an IQ request to the host or to a random client.
+    fn send_iq(&mut self, at: usize) {
         let to = if self.random.happens(400) {
             Jid::parse(HOST).unwrap()
         } else {
             self.any_client()
         };
-        self.ask_of(at, to);
+        self.send_iq_to(at, to);
     }
 
-    pub(crate) fn ask_of(&mut self, at: usize, to: Jid) {
+    pub(crate) fn send_iq_to(&mut self, at: usize, to: Jid) {
         let question = |number| {
             let question = Stanza::iq(IqType::Get, format!("m{number}")).with_to(to);
             question.with_payload(Element::new("ask", "test"))
         };
-        if let Some((stream, number)) = self.say(at, question) {
-            let mut promises = self.history.promises();
-            promises.requests.insert(number, Asked::new(stream));
+        if let Some((stream, number)) = self.send_numbered(at, question) {
+            let mut checker = self.context.checker();
+            checker.requests.insert(number, TrackedRequest::new(stream));
         }
     }
 
-    /// Has a client send a stanza with the next number, if it can write.
-    fn say(&mut self, at: usize, stanza: impl FnOnce(u64) -> Stanza) -> Option<(StreamId, u64)> {
+    /// Has a client send a stanza with the next number, if it is online.
+    fn send_numbered(&mut self, at: usize, stanza: impl FnOnce(u64) -> Stanza) -> Option<(StreamId, u64)> {
         self.numbers += 1;
         let number = self.numbers;
-        let (client, mut up) = self.writer(at)?;
+        let (client, mut to_server) = self.writer(at)?;
         let stream = client.stream.as_ref()?.id;
-        client.say(stanza(number), &mut up);
+        client.send(stanza(number), &mut to_server);
         Some((stream, number))
     }
 
-    /// Sends a message to another account, to a client of one, or to its own account.
+    /// Sends a message to the bare or full JID of a random client, which may belong to the sender's own account.
     pub(super) fn send(&mut self, at: usize) {
         let other = self.any_client();
         let to = if self.random.happens(750) {
@@ -191,34 +191,34 @@ impl World {
         }
         let treatment = Treatment::of(&message, Side::Recipient);
         let kept = (treatment.copies == Copies::Yes, treatment.owed);
-        if let Some((stream, number)) = self.say(at, |it| message.with_id(format!("m{it}"))) {
-            let sent = Sent::new(stream, (self.clients[at].jid.clone(), to.bare()), kept);
-            self.history.promises().messages.insert(number, sent);
+        if let Some((stream, number)) = self.send_numbered(at, |it| message.with_id(format!("m{it}"))) {
+            let sent = TrackedMessage::new(stream, (self.clients[at].jid.clone(), to.bare()), kept);
+            self.context.checker().messages.insert(number, sent);
         }
     }
 
     /// Sends a message to one of the rooms.
-    pub(crate) fn speak(&mut self, at: usize, room: usize) {
+    pub(crate) fn send_to_room(&mut self, at: usize, room: usize) {
         let room = rooms()[room].clone();
         let kind = MessageType::Groupchat;
         let message = |number| stanzas::message(kind, format!("said{number}"), room.to_jid());
-        if let Some((stream, number)) = self.say(at, message) {
-            self.history.promises().speaks(room, stream, number);
+        if let Some((stream, number)) = self.send_numbered(at, message) {
+            self.context.checker().sends_to_room(room, stream, number);
         }
     }
 
     /// Publishes an item, or sends a message to the remote user or the component.
     pub(crate) fn send_to_service(&mut self, at: usize, service: &str) {
         if service == PUBSUB {
-            if let Some((stream, number)) = self.say(at, stanzas::publish) {
-                self.history.promises().publishes(stream, number);
+            if let Some((stream, number)) = self.send_numbered(at, stanzas::publish) {
+                self.context.checker().publishes(stream, number);
             }
             return;
         }
         let to = Jid::parse(service).unwrap();
         let message = |it| stanzas::message(MessageType::Chat, format!("out{it}"), to.clone());
-        if let Some((stream, number)) = self.say(at, message) {
-            self.history.promises().sends_outside(stream, number, &to);
+        if let Some((stream, number)) = self.send_numbered(at, message) {
+            self.context.checker().sends_outside(stream, number, &to);
         }
     }
 

@@ -1,4 +1,4 @@
-//! What befalls nodes.
+//! Node faults and lifecycle: crashes, freezes, partitions, drains and restarts.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -7,46 +7,46 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep_until};
 
-use super::World;
+use super::Simulator;
 use crate::hazard::Hazard;
-use crate::node::{Node, State, Stopped};
+use crate::node::{Node, ProcessState, ShutdownOutcome};
 
-/// So long a node acts that nobody hears.
-const LEASE: Duration = Duration::from_secs(10);
+/// How long an unreachable node keeps serving.
+const LEASE_DURATION: Duration = Duration::from_secs(10);
 
-/// After so long the others give it up.
-const GIVEN_UP: Duration = Duration::from_secs(15);
+/// Time after which the other nodes declare an unreachable node dead.
+const FAILURE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How often the world looks whether a node has stopped or opened.
+/// How often the simulator checks whether a node has stopped or opened.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The outcome of an orderly stop, once there is one.
-pub(super) type Stop = Rc<RefCell<Option<Stopped>>>;
+/// Receives the outcome of a graceful shutdown.
+pub(super) type ShutdownSlot = Rc<RefCell<Option<ShutdownOutcome>>>;
 
-/// Something that will happen to a node.
+/// A scheduled change of a node's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Event {
-    /// It is as before.
+pub(super) enum NodeEvent {
+    /// The freeze or partition ends.
     Recovers,
-    /// It has no lease any more, and acts no more.
-    Ends,
-    /// The others give it up.
-    IsGivenUp,
-    /// Its process is started again.
+    /// The node's lease expires, which ends its process.
+    LeaseExpires,
+    /// The other nodes declare the node dead.
+    DeclaredDead,
+    /// A new process starts.
     Starts,
-    /// It begins to stop in order.
+    /// A graceful shutdown begins.
     Stops,
-    /// Its process ends, if it has stopped.
+    /// The process exits, once its shutdown has finished.
     Exits,
-    /// It serves, if it has restored its sessions.
+    /// The node starts to serve, once it has restored its sessions.
     Serves,
 }
 
-impl World {
-    /// Something goes wrong with a node.
+impl Simulator {
+    /// Injects a random fault into a random node.
     pub(super) fn node_fault(&mut self) {
         let node = self.random.below(self.nodes.len());
-        // One thing after the other.
+        // Only one node fault at a time.
         if !self.planned.is_empty() {
             return;
         }
@@ -55,11 +55,11 @@ impl World {
         }
         match self.random.below(10) {
             0..=1 => {
-                self.history.met(Hazard::NodeReplacedAtOnce);
+                self.context.record(Hazard::NodeReplacedAtOnce);
                 self.crash(node);
             }
             2..=4 => {
-                self.history.met(Hazard::NodeGivenUp);
+                self.context.record(Hazard::NodeDeclaredDead);
                 self.lose(node);
                 let after = Duration::from_millis(2000 + self.random.below(3000) as u64);
                 self.replace(node, after);
@@ -67,20 +67,20 @@ impl World {
             5..=7 => {
                 let is_frozen = self.random.happens(500);
                 let (state, hazard) = if is_frozen {
-                    (State::IsFrozen, Hazard::NodeFrozen)
+                    (ProcessState::Frozen, Hazard::NodeFrozen)
                 } else {
-                    (State::IsCutOff, Hazard::NodeCutOff)
+                    (ProcessState::Partitioned, Hazard::NodePartitioned)
                 };
-                self.history.met(hazard);
-                self.history
-                    .promises()
-                    .note(|| format!("node {node}: {state:?}"));
-                self.nodes[node].life.set(state);
+                self.context.record(hazard);
+                self.context
+                    .checker()
+                    .log_event(|| format!("node {node}: {state:?}"));
+                self.nodes[node].process.set(state);
                 if self.random.happens(500) {
                     let after = Duration::from_millis(self.random.below(9000) as u64);
-                    self.plan(after, node, Event::Recovers);
+                    self.plan(after, node, NodeEvent::Recovers);
                 } else {
-                    self.give_up_later(node);
+                    self.declare_dead_later(node);
                 }
             }
             _ => self.drain(node),
@@ -88,19 +88,19 @@ impl World {
     }
 
     fn replace(&mut self, node: usize, after: Duration) {
-        self.plan(after, node, Event::IsGivenUp);
+        self.plan(after, node, NodeEvent::DeclaredDead);
         let after = after + Duration::from_millis(self.random.below(20_000) as u64);
-        self.plan(after, node, Event::Starts);
+        self.plan(after, node, NodeEvent::Starts);
     }
 
     /// A silent node loses its lease, is declared dead and is replaced.
-    pub(super) fn give_up_later(&mut self, node: usize) {
-        self.plan(LEASE, node, Event::Ends);
-        self.replace(node, GIVEN_UP);
+    pub(super) fn declare_dead_later(&mut self, node: usize) {
+        self.plan(LEASE_DURATION, node, NodeEvent::LeaseExpires);
+        self.replace(node, FAILURE_TIMEOUT);
     }
 
     /// Drains one node, or restarts all of them.
-    pub(super) fn orderly_stop(&mut self) {
+    pub(super) fn graceful_stop(&mut self) {
         if !self.planned.is_empty() {
             return;
         }
@@ -113,31 +113,31 @@ impl World {
     }
 
     pub(crate) fn drain(&mut self, node: usize) {
-        self.history.met(Hazard::NodeDrained);
-        self.plan(Duration::ZERO, node, Event::Stops);
+        self.context.record(Hazard::NodeDrained);
+        self.plan(Duration::ZERO, node, NodeEvent::Stops);
     }
 
     /// Restarts all nodes, which begin to stop at about the same time.
     pub(crate) fn restart_all(&mut self) {
-        self.restart(|world| world.random.below(30) as u64);
+        self.restart(|sim| sim.random.below(30) as u64);
     }
 
-    /// The same at exactly the same time.
+    /// Restarts all nodes, which begin to stop at exactly the same time.
     pub(crate) fn restart_all_after(&mut self, millis: u64) {
         self.restart(|_| millis);
     }
 
     fn restart(&mut self, delay: impl Fn(&mut Self) -> u64) {
-        self.history.met(Hazard::AllNodesRestarted);
+        self.context.record(Hazard::AllNodesRestarted);
         self.is_restarting = true;
         for node in 0..self.nodes.len() {
             let after = Duration::from_millis(delay(self));
-            self.plan(after, node, Event::Stops);
+            self.plan(after, node, NodeEvent::Stops);
         }
     }
 
     fn stop(&mut self, index: usize) {
-        let (node, stop) = (Rc::clone(&self.nodes[index]), Stop::default());
+        let (node, stop) = (Rc::clone(&self.nodes[index]), ShutdownSlot::default());
         node.is_open.set(false);
         self.close_unbound_at(index);
         self.cluster.as_ref().inspect(|it| it.serve(index, false));
@@ -145,48 +145,48 @@ impl World {
         self.stops.insert(index, Rc::clone(&stop));
         #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
         actix_rt::spawn(async move { stop.replace(Some(node.stop().await)) });
-        self.plan(POLL_INTERVAL, index, Event::Exits);
+        self.plan(POLL_INTERVAL, index, NodeEvent::Exits);
     }
 
     fn exit(&mut self, node: usize) {
         let late_step = self.stops[&node].borrow().as_ref().map(|it| it.late_step);
         let Some(late_step) = late_step else {
-            return self.plan(POLL_INTERVAL, node, Event::Exits);
+            return self.plan(POLL_INTERVAL, node, NodeEvent::Exits);
         };
         if let Some(step) = late_step {
-            let mut promises = self.history.promises();
+            let mut checker = self.context.checker();
             let stopped = self.stops[&node].borrow();
             if stopped.as_ref().is_some_and(|it| !it.saved.is_empty()) {
-                promises.saved_late();
+                checker.saved_late();
             }
-            if !promises.has_failed && !self.history.setup.has_slow_dns {
-                promises.break_with(|| format!("node {node} stops too slowly: {step}"));
+            if !checker.has_failed && !self.context.setup.has_slow_dns {
+                checker.violate(|| format!("node {node} stops too slowly: {step}"));
             }
         }
         self.end_process(node, late_step.is_some());
-        self.give_up(node);
+        self.declare_dead(node);
         if !self.is_restarting {
             let after = Duration::from_millis(self.random.below(20_000) as u64);
-            self.plan(after, node, Event::Starts);
-        } else if self.nodes.iter().all(|it| it.life.is_over()) {
+            self.plan(after, node, NodeEvent::Starts);
+        } else if self.nodes.iter().all(|it| it.process.is_dead()) {
             self.is_restarting = false;
-            self.history.promises().stopped_fully();
+            self.context.checker().stopped_fully();
             for node in 0..self.nodes.len() {
                 let after = Duration::from_millis(self.random.below(3000) as u64);
-                self.plan(after, node, Event::Starts);
+                self.plan(after, node, NodeEvent::Starts);
             }
         }
     }
 
-    fn give_up(&self, node: usize) {
+    fn declare_dead(&self, node: usize) {
         if let (Some(cluster), Some(joined)) = (&self.cluster, &self.nodes[node].joined) {
-            cluster.give_up(node, joined);
+            cluster.declare_dead(node, joined);
         }
     }
 
     /// The component connects to another node, if it was connected to this one or to none.
     fn move_component_from(&mut self, node: usize) {
-        if self.history.setup.has_services && self.component.is_none_or(|it| it == node) {
+        if self.context.setup.has_services && self.component.is_none_or(|it| it == node) {
             let nodes = self.open_nodes();
             self.component = (!nodes.is_empty()).then(|| self.random.pick(&nodes));
             self.connected += 1;
@@ -197,11 +197,11 @@ impl World {
         }
     }
 
-    pub(super) fn plan(&mut self, after: Duration, node: usize, event: Event) {
+    pub(super) fn plan(&mut self, after: Duration, node: usize, event: NodeEvent) {
         self.planned.push((Instant::now() + after, node, event));
     }
 
-    /// Waits, while what was planned happens at its time.
+    /// Sleeps, and executes the scheduled events that fall due meanwhile.
     pub(super) async fn sleep(&mut self, time: Duration) {
         let until = Instant::now() + time;
         loop {
@@ -215,43 +215,43 @@ impl World {
             }
             sleep_until(at).await;
             let (_, node, event) = self.planned.remove(place);
-            self.happens(node, event);
+            self.handle_event(node, event);
         }
         sleep_until(until).await;
     }
 
-    /// Whatever was planned has happened.
-    pub(super) async fn until_as_planned(&mut self) {
+    /// Sleeps until all scheduled events have been executed.
+    pub(super) async fn finish_planned_events(&mut self) {
         while let Some((at, ..)) = self.planned.iter().max_by_key(|(at, ..)| *at) {
             let left = *at - Instant::now();
             self.sleep(left).await;
         }
     }
 
-    fn happens(&mut self, node: usize, event: Event) {
-        if !matches!(event, Event::Exits | Event::Serves) {
-            let mut promises = self.history.promises();
-            promises.note(|| format!("node {node}: {event:?}"));
+    fn handle_event(&mut self, node: usize, event: NodeEvent) {
+        if !matches!(event, NodeEvent::Exits | NodeEvent::Serves) {
+            let mut checker = self.context.checker();
+            checker.log_event(|| format!("node {node}: {event:?}"));
         }
         match event {
-            Event::Recovers => self.nodes[node].life.set(State::Runs),
-            Event::Ends => self.lose(node),
-            Event::IsGivenUp => self.give_up(node),
-            Event::Starts => self.start(node),
-            Event::Stops => self.stop(node),
-            Event::Exits => self.exit(node),
-            Event::Serves => self.serve(node),
+            NodeEvent::Recovers => self.nodes[node].process.set(ProcessState::Running),
+            NodeEvent::LeaseExpires => self.lose(node),
+            NodeEvent::DeclaredDead => self.declare_dead(node),
+            NodeEvent::Starts => self.start(node),
+            NodeEvent::Stops => self.stop(node),
+            NodeEvent::Exits => self.exit(node),
+            NodeEvent::Serves => self.serve(node),
         }
     }
 
-    /// The process is killed, and with it the power is lost where it is alone. It starts again.
+    /// Kills and restarts a node. On a single node, the disk also loses power.
     pub(crate) fn crash(&mut self, node: usize) {
         self.lose(node);
         self.start(node);
     }
 
     fn lose(&mut self, node: usize) {
-        self.history.met(Hazard::Crash);
+        self.context.record(Hazard::Crash);
         self.end_process(node, true);
     }
 
@@ -263,20 +263,20 @@ impl World {
         if is_alone && is_crash {
             disk.lose_power();
         }
-        let mut promises = self.history.promises();
-        promises.note(|| format!("node {node} ends, crash: {is_crash}"));
+        let mut checker = self.context.checker();
+        checker.log_event(|| format!("node {node} ends, crash: {is_crash}"));
         let hazards = if is_crash {
-            promises.crashed((node, is_alone), disk)
+            checker.crashed((node, is_alone), disk)
         } else {
-            promises.exited((node, is_alone), disk)
+            checker.exited((node, is_alone), disk)
         };
-        self.history.met_all(hazards);
+        self.context.record_all(hazards);
     }
 
     pub(super) fn start(&mut self, index: usize) {
         let shards = 1 + self.random.below(2);
         let cluster = self.cluster.as_deref();
-        let node = Node::start(&self.history, &self.stores, (index, shards), cluster);
+        let node = Node::start(&self.context, &self.stores, (index, shards), cluster);
         match self.nodes.get_mut(index) {
             Some(former) => *former = Rc::clone(&node),
             None => self.nodes.push(Rc::clone(&node)),
@@ -286,7 +286,7 @@ impl World {
         if saved.is_empty() {
             node.restore(saved).now_or_never().unwrap();
         } else {
-            self.history.met(Hazard::SessionRestored);
+            self.context.record(Hazard::SessionRestored);
             #[expect(clippy::disallowed_methods, reason = "it ends with the run")]
             actix_rt::spawn(async move { node.restore(saved).await });
         }
@@ -295,7 +295,7 @@ impl World {
 
     fn serve(&mut self, node: usize) {
         if !self.nodes[node].is_open.get() {
-            return self.plan(POLL_INTERVAL, node, Event::Serves);
+            return self.plan(POLL_INTERVAL, node, NodeEvent::Serves);
         }
         self.cluster.as_ref().inspect(|it| it.serve(node, true));
         self.move_component_from(node);

@@ -1,11 +1,11 @@
-//! What is read of a stanza: which message it is, which row, and whether it is a copy.
+//! Helpers that extract message numbers, row ids and carbon directions from stanzas.
 
 use rookery_delivery::{PeerMessage, Stanzas};
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza, ns};
 
 use crate::promises::StreamId;
 
-/// The number of a message or request, as its id says.
+/// Parses the number of a message or request from its id.
 pub(crate) fn number(stanza: &Stanza) -> Option<u64> {
     numbered(stanza, "m")
 }
@@ -22,7 +22,7 @@ pub(crate) fn items(stanza: &Stanza) -> impl Iterator<Item = u64> {
     items.filter_map(|rest| rest.split_once('\'')?.0.parse().ok())
 }
 
-/// The number of the message that is written here, or in here. Ids of rows have no `m`.
+/// Finds the number of a serialised message, also inside a carbon copy. Row ids never start with `m`.
 pub(crate) fn number_in(payload: &[u8]) -> Option<u64> {
     let text = std::str::from_utf8(payload).ok()?;
     let (_, after) = text.split_once(" id='m")?;
@@ -30,7 +30,7 @@ pub(crate) fn number_in(payload: &[u8]) -> Option<u64> {
     number.parse().ok()
 }
 
-/// Whether it is a copy (XEP-0280), and which way the message went.
+/// For a carbon copy (XEP-0280), returns whether it is `<sent/>` rather than `<received/>`.
 pub(crate) fn carbon(stanza: &Stanza) -> Option<bool> {
     if stanza.has("received", ns::CARBONS) {
         return Some(false);
@@ -38,7 +38,7 @@ pub(crate) fn carbon(stanza: &Stanza) -> Option<bool> {
     stanza.has("sent", ns::CARBONS).then_some(true)
 }
 
-/// The row that the account says it is.
+/// Returns the row id in the `<stanza-id/>` that the account added.
 pub(crate) fn row(stanza: &Stanza, account: &BareJid) -> Option<RowId> {
     if !stanza.has("stanza-id", ns::STANZA_ID) {
         return None;
@@ -56,7 +56,7 @@ fn attribute<'a>(attributes: &'a str, name: &str) -> Option<&'a str> {
     value.strip_suffix('\'')
 }
 
-/// The row in a copy.
+/// Returns the row id inside a carbon copy.
 pub(crate) fn row_in(payload: &[u8]) -> Option<RowId> {
     let text = std::str::from_utf8(payload).ok()?;
     let (_, after) = text.split_once("<stanza-id ")?;
@@ -64,20 +64,20 @@ pub(crate) fn row_in(payload: &[u8]) -> Option<RowId> {
     after.split_once('\'')?.0.parse().ok()
 }
 
-/// Whether it is a copy of an error.
+/// Whether the carbon copy wraps an error.
 pub(crate) fn is_of_error(copy: &Stanza) -> bool {
     let text = std::str::from_utf8(copy.payload()).unwrap_or_default();
     text.contains("type='error'")
 }
 
-/// The priority that a presence says.
+/// Returns the priority of a presence, 0 by default.
 pub(crate) fn priority(presence: &Stanza) -> i8 {
     let priority = presence.child("priority", ns::CLIENT).ok().flatten();
     let priority = priority.and_then(|priority| priority.text().parse().ok());
     priority.unwrap_or_default()
 }
 
-/// A stanza in a few words.
+/// Summarises a stanza for the event log.
 pub(crate) fn brief(stanza: &Stanza) -> String {
     let kind = match (stanza.kind, carbon(stanza)) {
         (Kind::Message(_), Some(_)) => "copy of message",
@@ -107,7 +107,7 @@ pub(crate) fn brief(stanza: &Stanza) -> String {
     format!("{kind}{number} from {from} for {to}{late}{error}")
 }
 
-/// A peer message in a few words.
+/// Summarises a peer message for the event log.
 pub(crate) fn peer_message(message: &PeerMessage) -> String {
     // The name of a variant, without its fields.
     let name = |debug: String| {
@@ -120,11 +120,11 @@ pub(crate) fn peer_message(message: &PeerMessage) -> String {
     match message {
         PeerMessage::Stanzas(Stanzas::One(stanza, _) | Stanzas::Many(stanza, _))
         | PeerMessage::ForService(stanza, _) => brief(stanza),
-        PeerMessage::FromSession(key, said) => {
-            format!("{} of {:?}", name(format!("{said:?}")), StreamId(key.id.0))
+        PeerMessage::FromSession(key, call) => {
+            format!("{} of {:?}", name(format!("{call:?}")), StreamId(key.id.0))
         }
-        PeerMessage::ToSession(key, told) => {
-            format!("{} for {:?}", name(format!("{told:?}")), StreamId(key.id.0))
+        PeerMessage::ToSession(key, notice) => {
+            format!("{} for {:?}", name(format!("{notice:?}")), StreamId(key.id.0))
         }
         PeerMessage::Register(account, sessions) => {
             let sessions = sessions

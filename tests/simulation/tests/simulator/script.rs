@@ -5,13 +5,15 @@ use std::time::Duration;
 use rookery_stanza::Jid;
 use tokio::time::Instant;
 
-use super::World;
-use super::nodes::Event;
-use crate::client::{Acks, Client};
-use crate::node::State;
+use super::Simulator;
+use super::nodes::NodeEvent;
+use crate::client::{AckPolicy, Client};
+use crate::node::ProcessState;
 
-impl World {
-    /// Logs in a client with stream management and carbons, such as `romeo/one`. The first one of an account decides its home.
+impl Simulator {
+    /// Logs in a client such as `romeo/one`, with stream management and carbons.
+    ///
+    /// The first client of an account determines the node of its home.
     pub(crate) async fn log_in(&mut self, name: &str, node: usize) -> usize {
         let at = self.begin_login(name, node);
         self.settle(Duration::from_millis(500)).await;
@@ -21,10 +23,10 @@ impl World {
     pub(crate) fn begin_login(&mut self, name: &str, node: usize) -> usize {
         let (account, resource) = name.split_once('/').unwrap();
         let client = Client {
-            manages: true,
+            uses_sm: true,
             carbons: true,
             priority: 0,
-            acks: Acks::WhenAsked,
+            acks: AckPolicy::WhenAsked,
             ..self.client(account, resource)
         };
         self.clients.push(client);
@@ -36,7 +38,7 @@ impl World {
     /// Logs in a client whose stream cannot be resumed.
     pub(crate) async fn log_in_unmanaged(&mut self, name: &str, node: usize) {
         let at = self.begin_login(name, node);
-        self.clients[at].manages = false;
+        self.clients[at].uses_sm = false;
         self.settle(Duration::from_millis(500)).await;
     }
 
@@ -44,16 +46,16 @@ impl World {
         self.clients[client].jid.clone()
     }
 
-    /// A number below `end` that depends on the seed.
-    pub(crate) fn any(&mut self, end: usize) -> usize {
+    /// Returns a number below `end` that depends on the seed.
+    pub(crate) fn random_below(&mut self, end: usize) -> usize {
         self.random.below(end)
     }
 
-    /// Lets all connections work for a time below `millis` that depends on the seed.
-    pub(crate) async fn work(&mut self, millis: usize) {
+    /// Runs all connections for a random time below `millis`.
+    pub(crate) async fn run_for(&mut self, millis: usize) {
         let until = Instant::now() + Duration::from_millis(self.random.below(millis) as u64);
         while Instant::now() <= until {
-            self.everybody_reads();
+            self.pump_connections();
             self.sleep(Duration::from_millis(1)).await;
         }
     }
@@ -73,29 +75,29 @@ impl World {
         }
     }
 
-    /// Stops the reading of a client.
+    /// Makes a client stop reading.
     pub(crate) fn stall(&mut self, client: usize) {
         self.clients[client].is_stalled = true;
     }
 
     /// Freezes a node for some milliseconds.
     pub(crate) fn pause(&mut self, node: usize, millis: u64) {
-        self.nodes[node].life.set(State::IsFrozen);
-        self.plan(Duration::from_millis(millis), node, Event::Recovers);
+        self.nodes[node].process.set(ProcessState::Frozen);
+        self.plan(Duration::from_millis(millis), node, NodeEvent::Recovers);
     }
 
-    /// Freezes a node for good.
+    /// Freezes a node permanently.
     pub(crate) fn freeze(&mut self, node: usize) {
-        self.nodes[node].life.set(State::IsFrozen);
-        self.give_up_later(node);
+        self.nodes[node].process.set(ProcessState::Frozen);
+        self.declare_dead_later(node);
     }
 
-    /// The link to the remote domain has no stream for this time.
+    /// Takes the link to the remote domain down for this time.
     pub(crate) fn delay_link(&self, time: Duration) {
-        *self.history.link_down_until.lock() = Some(Instant::now() + time);
+        *self.context.link_down_until.lock() = Some(Instant::now() + time);
     }
 
     pub(crate) fn set_store_failing(&self, is_failing: bool) {
-        self.history.set_failing(is_failing);
+        self.context.set_failing(is_failing);
     }
 }

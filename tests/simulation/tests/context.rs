@@ -1,0 +1,132 @@
+//! State shared by all parts of a run: random generators, the active mutant, the checker and the hazard counts.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Mutex, MutexGuard};
+use rookery_stanza::BareJid;
+use tokio::time::sleep;
+
+use crate::hazard::{Hazard, HazardCounts};
+use crate::mutant::Mutant;
+use crate::promises::Checker;
+use crate::random::Random;
+use crate::setup::Setup;
+
+/// Shared state of one run.
+#[derive(Debug)]
+pub(crate) struct RunContext {
+    seed: u64,
+    pub(crate) setup: Setup,
+    mutant: Option<Mutant>,
+    /// Whether the store and the log currently fail at random.
+    is_failing: AtomicBool,
+    rngs: Mutex<BTreeMap<(&'static str, BareJid), Random>>,
+    node_rngs: Mutex<BTreeMap<(&'static str, usize), Random>>,
+    checker: Mutex<Checker>,
+    pub(crate) link_down_until: Mutex<Option<tokio::time::Instant>>,
+    hazards: Mutex<HazardCounts>,
+}
+
+// === impl RunContext ===
+
+impl RunContext {
+    pub(crate) fn new(seed: u64, setup: Setup, mutant: Option<Mutant>) -> Arc<Self> {
+        Arc::new(Self {
+            seed,
+            setup,
+            mutant,
+            is_failing: AtomicBool::new(false),
+            rngs: Mutex::default(),
+            node_rngs: Mutex::default(),
+            checker: Mutex::default(),
+            link_down_until: Mutex::default(),
+            hazards: Mutex::default(),
+        })
+    }
+
+    /// Whether this mutant is active.
+    pub(crate) fn has(&self, mutant: Mutant) -> bool {
+        self.mutant == Some(mutant)
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.is_failing.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_failing(&self, is_failing: bool) {
+        self.checker().has_failed = true;
+        self.is_failing.store(is_failing, Ordering::Relaxed);
+    }
+
+    pub(crate) fn stop_failing(&self) {
+        self.is_failing.store(false, Ordering::Relaxed);
+    }
+
+    /// Calls `decide` with the account's random generator for `what`.
+    ///
+    /// Each account has its own generators, because simultaneous events of several accounts run in any order.
+    pub(crate) fn with_rng<T>(
+        &self,
+        what: &'static str,
+        account: &BareJid,
+        decide: impl FnOnce(&mut Random) -> T,
+    ) -> T {
+        let mut rngs = self.rngs.lock();
+        let rng = rngs.entry((what, account.clone()));
+        decide(rng.or_insert_with(|| Random::of(self.seed, what, account.as_str())))
+    }
+
+    /// Calls `decide` with the node's random generator for `what`.
+    pub(crate) fn with_node_rng<T>(
+        &self,
+        what: &'static str,
+        node: usize,
+        decide: impl FnOnce(&mut Random) -> T,
+    ) -> T {
+        let mut rngs = self.node_rngs.lock();
+        let rng = rngs.entry((what, node));
+        decide(rng.or_insert_with(|| Random::of(self.seed, what, &node.to_string())))
+    }
+
+    /// Sleeps for a random latency of a cluster operation.
+    pub(crate) async fn pause(&self, what: &'static str, node: usize) {
+        let millis = self.with_node_rng(what, node, |rng| match rng.below(24) {
+            0..=7 => 0,
+            8 => rng.below(50),
+            _ => rng.below(8),
+        });
+        if millis > 0 {
+            sleep(Duration::from_millis(millis as u64)).await;
+        }
+    }
+
+    /// Simulates name resolution, which takes up to `slowest` milliseconds if the setup has slow DNS.
+    pub(crate) async fn resolve(&self, node: usize, slowest: usize) {
+        if self.setup.has_slow_dns {
+            self.record(Hazard::SlowNameResolution);
+            let millis = self.with_node_rng("dns", node, |rng| rng.below(slowest));
+            sleep(Duration::from_millis(millis as u64)).await;
+        }
+    }
+
+    pub(crate) fn checker(&self) -> MutexGuard<'_, Checker> {
+        self.checker.lock()
+    }
+
+    pub(crate) fn record(&self, hazard: Hazard) {
+        self.hazards.lock().record(hazard);
+    }
+
+    pub(crate) fn record_all(&self, hazards: Vec<Hazard>) {
+        for hazard in hazards {
+            self.record(hazard);
+        }
+    }
+
+    pub(crate) fn hazards(&self) -> HazardCounts {
+        self.hazards.lock().clone()
+    }
+}

@@ -1,0 +1,79 @@
+//! Liveness and reachability of a node's process.
+
+use std::future::pending;
+use std::sync::atomic::{AtomicU8, Ordering};
+
+use tokio::sync::Notify;
+
+/// Liveness of a process. The calls of a killed process never return and have no effect.
+#[derive(Debug, Default)]
+pub(crate) struct NodeProcess {
+    /// Cloned by each session that is still binding, so the reference count tracks them.
+    pub(super) binding: std::sync::Arc<()>,
+    /// Index of the node.
+    pub(crate) node: usize,
+    state: AtomicU8,
+    changed: Notify,
+}
+
+/// State of a process, from best to worst.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum ProcessState {
+    Running = 0,
+    /// The process cannot exchange messages with other nodes.
+    Partitioned = 1,
+    /// The process is suspended.
+    Frozen = 2,
+    Dead = 3,
+}
+
+// === impl NodeProcess ===
+
+impl NodeProcess {
+    pub(crate) fn of(node: usize) -> Self {
+        Self {
+            node,
+            binding: std::sync::Arc::default(),
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn set(&self, state: ProcessState) {
+        // A dead process stays dead.
+        if !self.is_dead() {
+            self.state.store(state as u8, Ordering::Relaxed);
+            self.changed.notify_waiters();
+        }
+    }
+
+    fn is(&self, state: ProcessState) -> bool {
+        self.state.load(Ordering::Relaxed) >= state as u8
+    }
+
+    pub(crate) fn is_dead(&self) -> bool {
+        self.is(ProcessState::Dead)
+    }
+
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.is(ProcessState::Frozen)
+    }
+
+    /// Waits while the process is frozen. Never returns if it is dead.
+    pub(crate) async fn until_running(&self) {
+        self.wait_while(ProcessState::Frozen).await;
+    }
+
+    /// Waits while the process is partitioned or frozen. Never returns if it is dead.
+    pub(crate) async fn until_reachable(&self) {
+        self.wait_while(ProcessState::Partitioned).await;
+    }
+
+    async fn wait_while(&self, state: ProcessState) {
+        while self.is(state) {
+            if self.is_dead() {
+                pending::<()>().await;
+            }
+            self.changed.notified().await;
+        }
+    }
+}

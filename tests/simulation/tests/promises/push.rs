@@ -1,0 +1,75 @@
+//! Checks that owed messages trigger push notifications (XEP-0357).
+
+use rookery_stanza::{BareJid, RowId};
+use tokio::time::Instant;
+
+use super::Checker;
+use crate::disk::Disk;
+
+impl Checker {
+    /// Records a push notification for a message, and checks that it is not a duplicate.
+    pub(crate) fn pushed(&mut self, account: &BareJid, number: u64) {
+        self.log_event(|| format!("   {account} gets a push for message {number}"));
+        let is_new = self.pushed.insert((account.clone(), number));
+        // A home that moves away may push for a message that it has just accepted, and so may the next home.
+        let may_be = self.moved.contains_key(account);
+        self.require(is_new || may_be, || {
+            format!("{account} gets two pushes for message {number}")
+        });
+    }
+
+    /// Records the start of a home. Returns whether it ran before, in which case its record of pushes is lost.
+    pub(crate) fn home_begins(&mut self, account: &BareJid) -> bool {
+        let is_again = !self.begun.insert(account.clone());
+        if is_again {
+            self.forget_pushes(|gone| gone == account);
+            if self.is_clustered {
+                self.moved.insert(account.clone(), Instant::now());
+                self.excuse_copies_of(account);
+            }
+        }
+        is_again
+    }
+
+    /// Forgets the pushes of the accounts whose homes are gone, as those homes have.
+    pub(super) fn forget_pushes(&mut self, is_gone: impl Fn(&BareJid) -> bool) {
+        self.pushed.retain(|(account, _)| !is_gone(account));
+        let rows = self.numbers.iter();
+        let left = rows.filter(|(row, _)| is_gone(&row.0) && !self.confirmed.contains(row));
+        let left = left.map(|((account, _), number)| (account.clone(), *number));
+        self.perhaps_pushed.extend(left);
+    }
+
+    /// Records rows that a session has returned. They need no push if another connected client can receive them.
+    pub(super) fn rows_returned(&mut self, account: &BareJid, rows: &[RowId]) {
+        if self.is_attended(account) {
+            let rows = rows.iter().map(|row| (account.clone(), *row));
+            self.attended.extend(rows);
+        }
+    }
+
+    /// Checks, when the server is idle, that every owed message has triggered a push notification.
+    pub(crate) fn check_pushes(&mut self, disk: &Disk) {
+        for (account, row, info) in disk.rows() {
+            if !info.is_owed {
+                continue;
+            }
+            // A crashed home may have skipped the push because a client was connected.
+            let may_be = self.has_member_crashed && self.moved.contains_key(&account);
+            let (message, row) = ((account.clone(), info.number), (account, row));
+            // An unpersisted row needs no push: a client has it, and only its confirmation failed.
+            let is_pushed = may_be
+                || self.unpersisted.contains(&row)
+                || self.pushed.contains(&message)
+                || self.perhaps_pushed.contains(&message)
+                || self.late.contains(&message)
+                || self.attended.contains(&row);
+            self.require(is_pushed, || {
+                format!(
+                    "message {} is owed to {}, and no push was sent",
+                    info.number, row.0
+                )
+            });
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Scripted runs with graceful shutdowns.
+
+use std::time::Duration;
+
+use super::{ALL, CHAT, run_scenario};
+use crate::node::{COMPONENT, PUBSUB, REMOTE_USER};
+use crate::setup::Setup;
+use crate::simulator::Simulator;
+
+/// Has three clients use the rooms and all services while `stop` shuts nodes down gracefully.
+async fn traffic_during(sim: &mut Simulator, nodes: usize, stop: impl FnOnce(&mut Simulator)) {
+    for (node, name) in ["romeo/one", "juliet/one", "nurse/one"].iter().enumerate() {
+        sim.log_in(name, node % nodes).await;
+    }
+    let mut stop = Some(stop);
+    for round in 0..36 {
+        if let Some(stop) = stop.take_if(|_| round == 9) {
+            stop(sim);
+        }
+        let client = round % 3;
+        sim.send_to_room(client, round / 3 % 3);
+        sim.send_to_service(client, [PUBSUB, REMOTE_USER, COMPONENT][round / 3 % 3]);
+        sim.reconnect();
+        sim.run_for(15).await;
+    }
+}
+
+#[test]
+fn a_drain_loses_repeats_and_reorders_nothing() {
+    run_scenario(ALL, async |sim| {
+        let node = sim.random_below(3);
+        traffic_during(sim, 3, |sim| sim.drain(node)).await;
+    });
+}
+
+#[test]
+fn nobody_rejoins_after_a_restart_of_the_only_node() {
+    run_scenario(Setup { nodes: 1, ..ALL }, async |sim| {
+        traffic_during(sim, 1, Simulator::restart_all).await;
+    });
+}
+
+#[test]
+fn nobody_rejoins_after_a_restart_of_all_nodes() {
+    run_scenario(ALL, async |sim| {
+        traffic_during(sim, 3, Simulator::restart_all).await;
+    });
+}
+
+/// Seed 31694: the home was too busy to accept the report of a lost connection. The session was saved as if it had
+/// been reported, so its client never got a push notification.
+#[test]
+fn connections_are_lost_just_before_a_restart() {
+    run_scenario(Setup { nodes: 1, ..CHAT }, async |sim| {
+        for account in ["romeo", "juliet", "nurse"] {
+            for resource in ["one", "two", "three"] {
+                sim.log_in(&format!("{account}/{resource}"), 0).await;
+            }
+        }
+        sim.set_store_failing(true);
+        sim.restart_all_after(1);
+        (0..9).for_each(|client| sim.cut(client));
+        sim.run_for(3).await;
+        sim.set_store_failing(false);
+    });
+}
+
+/// Seed 36670: a session waited to be saved while its home moved to another node, and blocked both shutdowns.
+#[test]
+fn a_home_moves_away_while_all_nodes_stop() {
+    run_scenario(CHAT, async |sim| {
+        sim.log_in_unmanaged("juliet/one", 2).await;
+        sim.log_in("juliet/two", 0).await;
+        sim.log_in("juliet/three", 2).await;
+        sim.run_for(30).await;
+        sim.restart_all_after(0);
+    });
+}
+
+/// Seed 21637: a room moved while its message waited for name resolution, so a remote occupant was sent it again.
+#[test]
+fn rooms_move_while_the_link_to_a_remote_occupant_is_slow() {
+    run_scenario(ALL, async |sim| {
+        let romeo = sim.log_in("romeo/one", 0).await;
+        sim.delay_link(Duration::from_millis(5500));
+        (0..3).for_each(|room| sim.send_to_room(romeo, room));
+        sim.run_for(200).await;
+        let node = 1 + sim.random_below(2);
+        sim.drain(node);
+    });
+}
