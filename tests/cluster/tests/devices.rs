@@ -1,14 +1,14 @@
-//! One account with devices on several nodes: all of them see the same, in one order.
+//! An account's devices on different nodes see the same messages in the same order.
 
 use rookery_testkit::Client;
 use rookery_xml::Element;
 
-use crate::stage::{account, body, nodes, present};
+use crate::support::{account, body, nodes, online};
 
 const CARBONS: &str = "urn:xmpp:carbons:2";
 
-/// What a message, or the one that it is a copy of, says.
-fn said(message: &Element) -> String {
+/// Returns the body of a message, or of the message inside a carbon copy.
+fn inner_body(message: &Element) -> String {
     let copied = message
         .children()
         .find(|child| child.namespace() == CARBONS);
@@ -17,13 +17,13 @@ fn said(message: &Element) -> String {
     body(inner.unwrap_or(message))
 }
 
-async fn wants_copies(client: &mut Client) {
+async fn enable_carbons(client: &mut Client) {
     let request = format!("<iq type='set' id='c'><enable xmlns='{CARBONS}'/></iq>");
     let answer = client.ask("c", request).await.unwrap();
     assert_eq!(answer.attribute("type"), Some("result"));
 }
 
-/// The archive of an account, as one of its clients reads it.
+/// Queries the account's archive and returns the message bodies.
 async fn archive(client: &mut Client) -> Vec<String> {
     let query = "<iq type='set' id='q'><query xmlns='urn:xmpp:mam:2' queryid='q'>\
                  <set xmlns='http://jabber.org/protocol/rsm'><max>250</max></set></query></iq>";
@@ -49,13 +49,13 @@ async fn devices_on_three_nodes_see_the_same_messages_in_the_order_of_the_archiv
     let cluster = nodes(3).await;
     let mut devices = Vec::new();
     for node in 0..3 {
-        let mut device = present(&cluster, node, 0, &format!("device{node}")).await;
-        wants_copies(&mut device).await;
+        let mut device = online(&cluster, node, 0, &format!("device{node}")).await;
+        enable_carbons(&mut device).await;
         devices.push(device);
     }
     let mut friends = Vec::new();
     for node in 0..3 {
-        friends.push(present(&cluster, node, node + 1, "friend").await);
+        friends.push(online(&cluster, node, node + 1, "friend").await);
     }
     for number in 0..EACH {
         for (who, friend) in friends.iter_mut().enumerate() {
@@ -67,7 +67,7 @@ async fn devices_on_three_nodes_see_the_same_messages_in_the_order_of_the_archiv
     for device in &mut devices {
         let mut messages = Vec::new();
         while messages.len() < 3 * EACH {
-            messages.push(said(&device.hear().await.unwrap()));
+            messages.push(inner_body(&device.hear().await.unwrap()));
         }
         seen.push(messages);
     }

@@ -1,4 +1,4 @@
-//! Three nodes, one server.
+//! Tests of clusters that consist of several real server processes.
 #![expect(
     clippy::unwrap_used,
     clippy::panic,
@@ -6,18 +6,18 @@
     reason = "a test may panic"
 )]
 
-mod balance;
+mod rebalance;
 mod devices;
-mod gone;
-mod life;
-mod managed;
-mod moving;
-mod people;
+mod failover;
+mod scaling;
+mod resumable_client;
+mod resumption;
+mod routing;
 mod quorum;
 mod reform;
 mod rooms;
-mod stage;
+mod support;
 mod stale_dns;
 mod traces;
-mod traffic;
+mod roaming;
 mod web;

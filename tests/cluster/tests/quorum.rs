@@ -1,12 +1,12 @@
-//! Nodes that stop in order never take the quorum with them, and nobody has to decommission them first.
+//! Nodes that shut down gracefully never cost the cluster its quorum, and need not be decommissioned first.
 
 use futures_util::future::{join_all, try_join_all};
 use rookery_testkit::{Cluster, Server};
 use tokio::time::{Duration, Instant, sleep};
 
-use crate::managed::Device;
-use crate::moving::end;
-use crate::stage::{account, nodes, until_healthy};
+use crate::resumable_client::ResumableClient;
+use crate::resumption::until_delivered;
+use crate::support::{account, nodes, until_healthy};
 
 const VOTERS: &str = "rookery_raft_members{role=\"voter\"}";
 
@@ -16,8 +16,8 @@ async fn terminate(nodes: &mut [Server]) {
     assert!(ended.unwrap().iter().all(std::process::ExitStatus::success));
 }
 
-/// The device resumes on the node, and gets a message from a new login there, which takes a quorum.
-async fn serves(node: &Server, device: &mut Device, user: usize) {
+/// Checks that the device can resume on the node and get a message from a new login there, which needs a quorum.
+async fn assert_serves(node: &Server, device: &mut ResumableClient, user: usize) {
     assert!(
         device
             .listen(Instant::now() + Duration::from_secs(30))
@@ -26,7 +26,7 @@ async fn serves(node: &Server, device: &mut Device, user: usize) {
     device.resume(node).await;
     let mut sender = node.log_in("user9", "new").await.unwrap();
     sender.tell(&account(user), "hello").await.unwrap();
-    end(std::slice::from_mut(device), 1).await;
+    until_delivered(std::slice::from_mut(device), 1).await;
     assert!(!node.log().contains("lease lost"), "{}", node.log());
 }
 
@@ -39,10 +39,10 @@ async fn healthy(count: usize) -> Cluster {
 #[tokio::test(flavor = "multi_thread")]
 async fn three_nodes_scale_down_to_one_and_up_again() {
     let mut cluster = healthy(3).await;
-    let mut device = Device::start(&cluster, 0, 0).await;
-    // The leader is among those that go.
+    let mut device = ResumableClient::start(&cluster, 0, 0).await;
+    // The leader is among the nodes that stop.
     terminate(&mut cluster.nodes[..2]).await;
-    serves(&cluster.nodes[2], &mut device, 0).await;
+    assert_serves(&cluster.nodes[2], &mut device, 0).await;
     try_join_all(cluster.nodes[..2].iter_mut().map(Server::restart))
         .await
         .unwrap();
@@ -52,12 +52,12 @@ async fn three_nodes_scale_down_to_one_and_up_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
     let mut cluster = healthy(5).await;
-    let mut device = Device::start(&cluster, 4, 0).await;
+    let mut device = ResumableClient::start(&cluster, 4, 0).await;
     terminate(&mut cluster.nodes[3..]).await;
     for node in &cluster.nodes[..3] {
         node.until_metric(VOTERS, 3.0).await.unwrap();
     }
-    serves(&cluster.nodes[0], &mut device, 0).await;
+    assert_serves(&cluster.nodes[0], &mut device, 0).await;
     cluster.nodes[2].kill().unwrap();
     let down = "rookery_cluster_nodes_given_up_total";
     cluster.nodes[0].until_metric(down, 1.0).await.unwrap();
@@ -67,12 +67,12 @@ async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_node_stops_while_one_is_down_and_the_third_goes_on() {
     let mut cluster = healthy(3).await;
-    let mut device = Device::start(&cluster, 0, 0).await;
+    let mut device = ResumableClient::start(&cluster, 0, 0).await;
     cluster.nodes[1].kill().unwrap();
     let down = "rookery_cluster_nodes_given_up_total";
     cluster.nodes[0].until_metric(down, 1.0).await.unwrap();
     terminate(&mut cluster.nodes[..1]).await;
-    serves(&cluster.nodes[2], &mut device, 0).await;
+    assert_serves(&cluster.nodes[2], &mut device, 0).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -80,7 +80,7 @@ async fn after_a_full_stop_a_majority_serves_and_resumptions_wait_for_the_last_n
     let mut cluster = healthy(3).await;
     let mut devices = Vec::new();
     for user in 0..9 {
-        devices.push(Device::start(&cluster, user % 3, user).await);
+        devices.push(ResumableClient::start(&cluster, user % 3, user).await);
     }
     terminate(&mut cluster.nodes).await;
     let (early, late) = cluster.nodes.split_at_mut(2);
@@ -96,7 +96,7 @@ async fn after_a_full_stop_a_majority_serves_and_resumptions_wait_for_the_last_n
         device.resume(&early[0]).await;
     });
     let returns = async {
-        // Longer than a node otherwise looks for a session.
+        // Longer than a node normally searches for a session.
         sleep(Duration::from_secs(3)).await;
         late[0].restart().await.unwrap();
     };

@@ -1,4 +1,4 @@
-//! The majority is lost for good: what is left goes on, and whoever returns does no harm.
+//! Recovery from a permanent loss of quorum: the survivor keeps serving, and returning nodes do no harm.
 
 use std::fs;
 use std::time::Duration;
@@ -6,25 +6,25 @@ use std::time::Duration;
 use rookery_testkit::Server;
 use tokio::time::{Instant, sleep};
 
-use crate::managed::Device;
-use crate::moving::end;
-use crate::stage::{account, nodes};
+use crate::resumable_client::ResumableClient;
+use crate::resumption::until_delivered;
+use crate::support::{account, nodes};
 
-/// How soon the voters that are left notice that they are too few.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time limit for the remaining voters to notice that they have lost the quorum.
+const DETECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What a command said, by its exit code.
-fn said(node: &Server, arguments: &[&str]) -> (Option<i32>, String) {
+/// Runs a command, and returns its exit code and output.
+fn run_command(node: &Server, arguments: &[&str]) -> (Option<i32>, String) {
     let done = node.command(arguments).unwrap();
     let text = [done.stdout, done.stderr].concat();
     (done.status.code(), String::from_utf8(text).unwrap())
 }
 
-/// Waits until a command says this.
-async fn until_said(node: &Server, arguments: &[&str], words: &str) -> String {
-    let deadline = Instant::now() + PATIENCE;
+/// Repeats a command until its output contains `words`.
+async fn until_output(node: &Server, arguments: &[&str], words: &str) -> String {
+    let deadline = Instant::now() + DETECTION_TIMEOUT;
     loop {
-        let (_, text) = said(node, arguments);
+        let (_, text) = run_command(node, arguments);
         if text.contains(words) {
             return text;
         }
@@ -33,39 +33,41 @@ async fn until_said(node: &Server, arguments: &[&str], words: &str) -> String {
     }
 }
 
-/// The cluster that a node belongs to, by its own word.
+/// Returns the name of the cluster that a node reports.
 fn cluster_of(node: &Server) -> String {
-    let status = said(node, &["cluster", "status"]).1;
+    let status = run_command(node, &["cluster", "status"]).1;
     let name = status.split([' ', ':']).nth(1).unwrap();
     name.to_owned()
 }
 
-/// Two of three nodes are gone, and what is left founds another cluster: its former name, and two people who were there.
-async fn reformed(first: &mut Server, gone: &[&mut Server]) -> (String, [Device; 2]) {
-    until_said(first, &["cluster", "status"], "3 of 3 answer").await;
+/// Freezes two of three nodes and re-forms the cluster on the survivor.
+///
+/// Returns the name of the former cluster, and two devices whose sessions have survived.
+async fn reformed(first: &mut Server, gone: &[&mut Server]) -> (String, [ResumableClient; 2]) {
+    until_output(first, &["cluster", "status"], "3 of 3 answer").await;
     let lost = cluster_of(first);
     let reform = ["cluster", "reform", "--confirm", &lost];
-    let (code, words) = said(first, &reform);
+    let (code, words) = run_command(first, &reform);
     assert_eq!(code, Some(3), "{words}");
     assert!(words.contains("the cluster is not lost"), "{words}");
     let mut both = [
-        Device::start_on(first, 0).await,
-        Device::start_on(first, 1).await,
+        ResumableClient::start_on(first, 0).await,
+        ResumableClient::start_on(first, 1).await,
     ];
     both[0].tell(&account(1), "0.0").await;
     for node in gone {
         node.signal("STOP").unwrap();
     }
-    until_said(first, &["cluster", "reform"], "--confirm").await;
-    let (code, words) = said(first, &["cluster", "reform", "--confirm", "another"]);
+    until_output(first, &["cluster", "reform"], "--confirm").await;
+    let (code, words) = run_command(first, &["cluster", "reform", "--confirm", "another"]);
     assert_eq!(code, Some(3), "{words}");
-    let (code, words) = said(first, &reform);
+    let (code, words) = run_command(first, &reform);
     assert_eq!(code, Some(0), "{words}");
     let ended = first.terminate().await.unwrap();
     assert_eq!(ended.code(), Some(0), "{}", first.log());
     first.restart().await.unwrap();
     for device in &mut both {
-        assert!(device.listen(Instant::now() + PATIENCE).await);
+        assert!(device.listen(Instant::now() + DETECTION_TIMEOUT).await);
         device.resume(first).await;
     }
     (lost, both)
@@ -78,10 +80,10 @@ async fn one_node_of_three_goes_on_with_its_sessions_and_the_majority_does_no_ha
     let [first, second, third] = cluster.nodes.as_mut_slice() else {
         return;
     };
-    // She logs in again elsewhere, and her first session is still there when the others return.
+    // This user logs in again elsewhere, and the first session still exists when the other nodes return.
     let _former = second.log_in("user2", "here").await.unwrap();
     let (lost, mut both) = reformed(first, &[second, third]).await;
-    let mut carol = Device::start_on(first, 2).await;
+    let mut carol = ResumableClient::start_on(first, 2).await;
     assert_ne!(cluster_of(first), lost);
 
     second.signal("CONT").unwrap();
@@ -94,7 +96,7 @@ async fn one_node_of_three_goes_on_with_its_sessions_and_the_majority_does_no_ha
             sleep(Duration::from_millis(500)).await;
         }
     };
-    // They agree with each other, and find out that their cluster is over. Whoever looks after them starts them again.
+    // The returning nodes form a quorum, learn that their cluster was replaced, and exit to be restarted.
     let ((), second_ended, third_ended) = tokio::join!(talk, second.exited(), third.exited());
     assert_eq!(second_ended.unwrap().code(), Some(1), "{}", second.log());
     assert_eq!(third_ended.unwrap().code(), Some(1), "{}", third.log());
@@ -104,19 +106,19 @@ async fn one_node_of_three_goes_on_with_its_sessions_and_the_majority_does_no_ha
         carol.resume(former).await;
         both[1].tell(&account(2), "still there?").await;
     }
-    end(std::slice::from_mut(&mut carol), 21).await;
-    end(&mut both, 19).await;
+    until_delivered(std::slice::from_mut(&mut carol), 21).await;
+    until_delivered(&mut both, 19).await;
     let numbers = |from: usize| (1..20).map(move |number| format!("{from}.{number}"));
     let expected: Vec<String> = numbers(1)
         .chain(std::iter::repeat_n("still there?".to_owned(), 2))
         .collect();
-    assert_eq!(carol.heard, expected);
-    assert!(both[0].heard.iter().cloned().eq(numbers(2)));
-    assert_eq!(both[1].heard.len(), 20);
-    until_said(first, &["cluster", "status"], "3 of 3 answer").await;
+    assert_eq!(carol.received, expected);
+    assert!(both[0].received.iter().cloned().eq(numbers(2)));
+    assert_eq!(both[1].received.len(), 20);
+    until_output(first, &["cluster", "status"], "3 of 3 answer").await;
 }
 
-/// Where a node listens for the others, in quotes.
+/// Returns a node's cluster listen address, in quotes.
 fn address(node: &Server) -> String {
     let settings = fs::read_to_string(node.directory().join("rookery.toml")).unwrap();
     let address = settings.lines().rev();
@@ -131,7 +133,7 @@ async fn a_new_node_joins_while_one_of_the_former_cluster_still_answers() {
         return;
     };
     let _both = reformed(first, &[second, third]).await;
-    // Another machine in the place of the third one: it has nothing, and knows the other two.
+    // Replace the third node with one that has no cluster state and lists the other two as peers.
     third.kill().unwrap();
     fs::remove_dir_all(third.data().join("cluster")).unwrap();
     let file = third.directory().join("rookery.toml");

@@ -1,4 +1,4 @@
-//! Rooms whose nodes end: they go on elsewhere, and nobody has to enter them again.
+//! Rooms survive the loss of their node: they continue on another, and no occupant has to rejoin.
 
 use std::time::Duration;
 
@@ -6,59 +6,59 @@ use rookery_testkit::{Client, Cluster};
 use rookery_xml::Element;
 use tokio::time::{Instant, timeout};
 
-use crate::stage::{body, nodes, present};
+use crate::support::{body, nodes, online};
 
-/// So many rooms that each node has some.
+/// Enough rooms for each node to host some.
 const ROOMS: usize = 9;
 
-/// How long a room may take to go on: mostly that of noticing.
-const PAUSE: Duration = Duration::from_secs(15);
+/// Time limit for a room's failover, most of which is failure detection.
+const ROOM_FAILOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn room(number: usize) -> String {
     format!("room{number}@conference.localhost")
 }
 
-async fn enter(client: &mut Client, number: usize, nick: &str) {
+async fn join(client: &mut Client, number: usize, nick: &str) {
     let room = room(number);
-    let enter = format!(
+    let join = format!(
         "<presence to='{room}/{nick}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
-    client.send(enter).await.unwrap();
+    client.send(join).await.unwrap();
     let is_over = |it: &Element| it.child("subject", "jabber:client").is_some();
     client.until(is_over).await.unwrap();
 }
 
-/// Three people in all rooms, each on another node.
-async fn people(cluster: &Cluster) -> [Client; 3] {
-    let mut people = [
-        present(cluster, 0, 0, "here").await,
-        present(cluster, 1, 1, "here").await,
-        present(cluster, 2, 2, "here").await,
+/// Logs in one client on each of three nodes, and has them join all rooms.
+async fn join_all_rooms(cluster: &Cluster) -> [Client; 3] {
+    let mut clients = [
+        online(cluster, 0, 0, "here").await,
+        online(cluster, 1, 1, "here").await,
+        online(cluster, 2, 2, "here").await,
     ];
     for number in 0..ROOMS {
-        enter(&mut people[0], number, "user0").await;
+        join(&mut clients[0], number, "user0").await;
         let open = format!(
             "<iq type='set' id='open{number}' to='{}'><query xmlns='http://jabber.org/protocol/muc#owner'>\
              <x xmlns='jabber:x:data' type='submit'/></query></iq>",
             room(number)
         );
-        people[0].ask(&format!("open{number}"), open).await.unwrap();
-        enter(&mut people[1], number, "user1").await;
-        enter(&mut people[2], number, "user2").await;
+        clients[0].ask(&format!("open{number}"), open).await.unwrap();
+        join(&mut clients[1], number, "user1").await;
+        join(&mut clients[2], number, "user2").await;
     }
-    people
+    clients
 }
 
-/// Somebody speaks in each room until he hears himself there, and somebody else hears it as well.
+/// Sends a message to each room, and waits until both its sender and another occupant receive it.
 async fn talk(speaker: &mut Client, listener: &mut Client, text: &str) {
     for number in 0..ROOMS {
-        let said = format!("{text} {number}");
+        let expected = format!("{text} {number}");
         let message = format!(
-            "<message type='groupchat' to='{}'><body>{said}</body></message>",
+            "<message type='groupchat' to='{}'><body>{expected}</body></message>",
             room(number)
         );
         speaker.send(message).await.unwrap();
-        let is_it = |it: &Element| body(it) == said && it.attribute("type") == Some("groupchat");
+        let is_it = |it: &Element| body(it) == expected && it.attribute("type") == Some("groupchat");
         speaker.until(is_it).await.unwrap();
         listener.until(is_it).await.unwrap();
     }
@@ -71,7 +71,7 @@ async fn rooms_outlive_the_node_that_has_them_and_show_who_is_gone_xep_0045_s11_
         let voters = "rookery_raft_members{role=\"voter\"}";
         node.until_metric(voters, 3.0).await.unwrap();
     }
-    let [mut alice, mut bob, _carol] = people(&cluster).await;
+    let [mut alice, mut bob, _carol] = join_all_rooms(&cluster).await;
     talk(&mut alice, &mut bob, "before").await;
     cluster.nodes[2].kill().unwrap();
     let begin = Instant::now();
@@ -86,23 +86,23 @@ async fn rooms_outlive_the_node_that_has_them_and_show_who_is_gone_xep_0045_s11_
             left -= 1;
         }
     };
-    timeout(PAUSE, everybody_sees_it).await.unwrap();
+    timeout(ROOM_FAILOVER_TIMEOUT, everybody_sees_it).await.unwrap();
     talk(&mut alice, &mut bob, "after").await;
-    println!("all rooms go on after {:?}", begin.elapsed());
+    println!("all rooms recovered after {:?}", begin.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rooms_go_on_when_their_node_ends_in_order() {
     let mut cluster = nodes(3).await;
-    let [mut alice, mut bob, _carol] = people(&cluster).await;
+    let [mut alice, mut bob, _carol] = join_all_rooms(&cluster).await;
     cluster.nodes[2].signal("TERM").unwrap();
     talk(&mut alice, &mut bob, "meanwhile").await;
     cluster.nodes[2].exited().await.unwrap();
     talk(&mut alice, &mut bob, "afterwards").await;
 }
 
-/// Says the next number in each room when everybody has the last one. Whatever happens meanwhile, each number comes to everybody once, in
-/// order, and is in the archive.
+/// Sends numbered messages to all rooms and kills a node halfway. The surviving occupants get each message once and
+/// in order, and the archive has them all.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_said_while_a_node_dies_comes_once_and_in_order() {
     const NUMBERS: usize = 40;
@@ -111,7 +111,7 @@ async fn what_is_said_while_a_node_dies_comes_once_and_in_order() {
         let voters = "rookery_raft_members{role=\"voter\"}";
         node.until_metric(voters, 3.0).await.unwrap();
     }
-    let [mut alice, mut bob, _carol] = people(&cluster).await;
+    let [mut alice, mut bob, _carol] = join_all_rooms(&cluster).await;
     for number in 0..NUMBERS {
         for room in 0..ROOMS {
             let text = format!("{number} in {room}");
@@ -125,13 +125,13 @@ async fn what_is_said_while_a_node_dies_comes_once_and_in_order() {
             cluster.nodes[2].kill().unwrap();
         }
     }
-    let heard = [
+    let received = [
         listen(&mut alice, NUMBERS * ROOMS).await,
         listen(&mut bob, NUMBERS * ROOMS).await,
     ];
-    for heard in heard {
+    for received in received {
         for room in 0..ROOMS {
-            let numbers = heard
+            let numbers = received
                 .iter()
                 .filter(|text| text.ends_with(&format!("in {room}")));
             let numbers: Vec<usize> = numbers
@@ -159,16 +159,16 @@ async fn what_is_said_while_a_node_dies_comes_once_and_in_order() {
     }
 }
 
-/// So many messages of rooms. None of them may have been refused.
+/// Receives `count` room messages, and checks that none is an error.
 async fn listen(client: &mut Client, count: usize) -> Vec<String> {
-    let mut heard = Vec::new();
-    while heard.len() < count {
-        let is_said = |it: &Element| {
+    let mut received = Vec::new();
+    while received.len() < count {
+        let is_message = |it: &Element| {
             matches!(it.attribute("type"), Some("groupchat" | "error")) && !body(it).is_empty()
         };
-        let message = client.until(is_said).await.unwrap();
+        let message = client.until(is_message).await.unwrap();
         assert_eq!(message.attribute("type"), Some("groupchat"), "{message:?}");
-        heard.push(body(&message));
+        received.push(body(&message));
     }
-    heard
+    received
 }

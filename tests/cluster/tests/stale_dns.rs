@@ -8,13 +8,13 @@ use futures_util::future::try_join_all;
 use rookery_testkit::{NameServer, Options, Redis, Server};
 use tokio::time::timeout;
 
-use crate::managed::Device;
-use crate::moving::end;
-use crate::stage::{account, until_healthy};
+use crate::resumable_client::ResumableClient;
+use crate::resumption::until_delivered;
+use crate::support::{account, until_healthy};
 
 const PORT: u16 = 7280;
 
-/// An address of loopback in a network that no other test process uses.
+/// Returns a loopback address in a subnet that no other test process uses.
 fn ip(host: u8) -> Ipv4Addr {
     let [low, high, ..] = std::process::id().to_le_bytes();
     Ipv4Addr::new(127, high | 128, low, host)
@@ -25,7 +25,7 @@ async fn start(ordinal: u8, redis: &Redis, dns: &NameServer) -> std::io::Result<
     start_as(&format!("pod-{ordinal}"), "pods", ordinal, redis, dns).await
 }
 
-/// The same with this name, and this name for its peers.
+/// Starts a node that advertises `name` and finds its peers under the DNS name `peers`.
 async fn start_as(
     name: &str,
     peers: &str,
@@ -58,14 +58,14 @@ fn readdress(node: &Server, from: u8, to: u8) {
 /// Sends a message between two nodes, and checks that the cluster is healthy.
 async fn check(nodes: &[Server], from: usize, to: usize) {
     until_healthy(&nodes[from], 3).await;
-    let mut recipient = [Device::start_on(&nodes[to], to).await];
+    let mut recipient = [ResumableClient::start_on(&nodes[to], to).await];
     let mut sender = nodes[from]
         .log_in(&format!("user{from}"), "check")
         .await
         .unwrap();
     sender.tell(&account(to), "hello").await.unwrap();
-    end(&mut recipient, 1).await;
-    assert_eq!(recipient[0].heard, ["hello"]);
+    until_delivered(&mut recipient, 1).await;
+    assert_eq!(recipient[0].received, ["hello"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,7 +134,7 @@ async fn another_deployment_with_the_same_store_neither_joins_nor_displaces_a_no
         Duration::from_secs(5),
         start_as("other", "others", 102, &redis, &dns),
     );
-    assert!(joined.await.is_err(), "it has joined or exited");
+    assert!(joined.await.is_err(), "the node has joined or exited");
     let status = String::from_utf8(first.command(&["cluster", "status"]).unwrap().stdout).unwrap();
     assert!(status.contains("1 of 1 serve"), "{status}");
 }

@@ -1,4 +1,4 @@
-//! Traces that go from node to node, as a collector gets them.
+//! Distributed traces across nodes, as an OTLP collector receives them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,27 +21,27 @@ use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 use tonic::{Request, Response, Status};
 
-use crate::stage::{account, body, present};
+use crate::support::{account, body, online};
 
-/// How long a span may take to reach the collector: a second, on a quiet machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Time limit for a span to reach the collector. It takes a second on an idle machine.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const SECRET: &str = "a rose by any other name";
 const ROOM: &str = "balcony@conference.localhost";
 
-/// A collector on loopback, which keeps what it gets.
+/// An OTLP collector on loopback that stores all export requests.
 #[derive(Clone, Default)]
-struct Collector(Arc<Kept>);
+struct Collector(Arc<CollectorState>);
 
 #[derive(Default)]
-struct Kept {
+struct CollectorState {
     requests: Mutex<Vec<ExportTraceServiceRequest>>,
-    came: Notify,
+    exported: Notify,
 }
 
 /// A span, and the node that it comes from.
 #[derive(Clone, Debug)]
-struct Stretch {
+struct NodeSpan {
     node: String,
     span: Span,
 }
@@ -55,7 +55,7 @@ impl TraceService for Collector {
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
         self.0.requests.lock().push(request.into_inner());
-        self.0.came.notify_one();
+        self.0.exported.notify_one();
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -65,7 +65,7 @@ impl Collector {
         clippy::disallowed_methods,
         reason = "the collector ends with the runtime of its test"
     )]
-    /// Starts one: it, and the settings of a node that sends everything there.
+    /// Starts a collector. Also returns the settings that make a node export all traces to it.
     fn start() -> (Self, String) {
         let collector = Self::default();
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -78,7 +78,7 @@ impl Collector {
         (collector, settings)
     }
 
-    fn spans(&self) -> Vec<Stretch> {
+    fn spans(&self) -> Vec<NodeSpan> {
         let requests = self.0.requests.lock();
         let resources = requests.iter().flat_map(|request| &request.resource_spans);
         let spans = resources.flat_map(|spans| {
@@ -91,7 +91,7 @@ impl Collector {
                 .scope_spans
                 .iter()
                 .flat_map(|scope| scope.spans.clone());
-            spans.map(move |span| Stretch {
+            spans.map(move |span| NodeSpan {
                 node: node.clone(),
                 span,
             })
@@ -100,7 +100,7 @@ impl Collector {
     }
 
     /// Waits for a trace that has all of these spans, on two nodes.
-    async fn until(&self, names: &[&str]) -> Vec<Stretch> {
+    async fn until(&self, names: &[&str]) -> Vec<NodeSpan> {
         let search = async {
             loop {
                 let spans = self.spans();
@@ -109,7 +109,7 @@ impl Collector {
                     let of_it = spans.iter().filter(|it| it.span.trace_id == id);
                     of_it.cloned().collect::<Vec<_>>()
                 });
-                let is_it = |trace: &Vec<Stretch>| {
+                let is_it = |trace: &Vec<NodeSpan>| {
                     let nodes: BTreeSet<_> = trace.iter().map(|it| &it.node).collect();
                     let has = |name: &&str| trace.iter().any(|it| it.span.name == *name);
                     nodes.len() == 2 && names.iter().all(has)
@@ -117,19 +117,19 @@ impl Collector {
                 if let Some(trace) = traces.into_iter().find(is_it) {
                     return trace;
                 }
-                self.0.came.notified().await;
+                self.0.exported.notified().await;
             }
         };
-        let found = timeout(PATIENCE, search).await;
+        let found = timeout(EXPORT_TIMEOUT, search).await;
         found.unwrap_or_else(|_| panic!("no trace has {names:?} on two nodes: {:#?}", self.spans()))
     }
 }
 
-async fn enter(client: &mut Client, nick: &str) {
-    let enter = format!(
+async fn join(client: &mut Client, nick: &str) {
+    let join = format!(
         "<presence to='{ROOM}/{nick}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
     );
-    client.send(enter).await.unwrap();
+    client.send(join).await.unwrap();
     let is_over = |it: &Element| it.child("subject", "jabber:client").is_some();
     client.until(is_over).await.unwrap();
 }
@@ -143,9 +143,9 @@ async fn one_trace_shows_what_a_message_or_a_login_does_on_two_nodes_and_names_n
         ..Options::default()
     };
     let cluster = Cluster::start(2, options).await.unwrap();
-    let mut romeo = present(&cluster, 0, 0, "orchard").await;
-    let mut juliet = present(&cluster, 1, 1, "balcony").await;
-    // One of the two nodes leads: the other one asked it for a resource.
+    let mut romeo = online(&cluster, 0, 0, "orchard").await;
+    let mut juliet = online(&cluster, 1, 1, "balcony").await;
+    // One of the two nodes is the leader, so the other's resource binding crosses nodes.
     let login = [
         "xmpp.login",
         "auth.step",
@@ -163,18 +163,18 @@ async fn one_trace_shows_what_a_message_or_a_login_does_on_two_nodes_and_names_n
         .filter(|it| it.span.parent_span_id.is_empty());
     assert_eq!(roots.count(), 1, "{message:#?}");
     let has = |id: &Vec<u8>| message.iter().any(|it| it.span.span_id == *id);
-    let known = |it: &Stretch| it.span.parent_span_id.is_empty() || has(&it.span.parent_span_id);
+    let known = |it: &NodeSpan| it.span.parent_span_id.is_empty() || has(&it.span.parent_span_id);
     assert!(message.iter().all(known), "{message:#?}");
 
-    enter(&mut romeo, "romeo").await;
+    join(&mut romeo, "romeo").await;
     let open = format!(
         "<iq type='set' id='open' to='{ROOM}'><query xmlns='http://jabber.org/protocol/muc#owner'>\
          <x xmlns='jabber:x:data' type='submit'/></query></iq>"
     );
     romeo.ask("open", open).await.unwrap();
-    enter(&mut juliet, "juliet").await;
-    let said = format!("<message type='groupchat' to='{ROOM}'><body>{SECRET}</body></message>");
-    romeo.send(said).await.unwrap();
+    join(&mut juliet, "juliet").await;
+    let groupchat = format!("<message type='groupchat' to='{ROOM}'><body>{SECRET}</body></message>");
+    romeo.send(groupchat).await.unwrap();
     juliet.until(|it| body(it) == SECRET).await.unwrap();
     collector.until(&["muc.fan_out", "store.write"]).await;
 
@@ -189,7 +189,7 @@ async fn one_trace_shows_what_a_message_or_a_login_does_on_two_nodes_and_names_n
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_collector_that_is_away_harms_nobody() {
-    // Nobody else can take this address, and nobody listens there.
+    // Bind without listening, which reserves the port and refuses connections.
     let held = TcpSocket::new_v4().unwrap();
     held.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = held.local_addr().unwrap();
@@ -214,7 +214,7 @@ async fn a_collector_that_is_away_harms_nobody() {
             assert_eq!(body(&client.hear().await.unwrap()), SECRET);
         }
     };
-    timeout(PATIENCE, waiting).await.unwrap();
+    timeout(EXPORT_TIMEOUT, waiting).await.unwrap();
     let log = server.log();
     assert_eq!(log.matches("trace export failed").count(), 1, "{log}");
 }

@@ -1,4 +1,4 @@
-//! Clients that speak HTTP reach any node with each request (XEP-0124), and files are on all of them (XEP-0363).
+//! Any node can serve any request of a BOSH session (XEP-0124), and any uploaded file (XEP-0363).
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use rookery_testkit::http::{self, Answer};
@@ -10,8 +10,8 @@ const BODY: &str = "xmlns='http://jabber.org/protocol/httpbind'";
 
 async fn post(node: &Server, attributes: &str, payload: &str) -> String {
     let body = format!("<body {BODY} {attributes}>{payload}</body>");
-    let way = ("POST", "/http-bind");
-    let answer = http::request(node.http, way, "", body.as_bytes()).await;
+    let route = ("POST", "/http-bind");
+    let answer = http::request(node.http, route, "", body.as_bytes()).await;
     answer.unwrap().text()
 }
 
@@ -48,7 +48,7 @@ async fn session_over_http_goes_on_whichever_node_its_requests_reach_xep_0124() 
 
 /// Logs in as `romeo@localhost/page` with the requests 1 to 4, and returns the `sid` attribute.
 async fn log_in(node: &Server) -> String {
-    // As XML libraries write it, and with the slash that users add.
+    // With the declaration that XML libraries write, and the trailing slash that users add.
     let first = format!("<?xml version='1.0'?>\n<body {BODY} rid='1' to='localhost' wait='10'/>\n");
     let https = "X-Forwarded-For: 192.0.2.1\r\nX-Forwarded-Proto: https\r\n";
     let begun = http::request(node.http, ("POST", "/http-bind/"), https, first.as_bytes());
@@ -89,7 +89,7 @@ async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_01
         let mut held = TcpStream::connect(node.http).await.unwrap();
         held.write_all(request.as_bytes()).await.unwrap();
         held.shutdown().await.unwrap();
-        // The server closes its side when it has given the request up.
+        // The server closes its side when it has abandoned the request.
         held.read_to_end(&mut Vec::new()).await.unwrap();
 
         juliet
@@ -118,8 +118,8 @@ async fn file_is_on_all_nodes_and_goes_with_its_account_xep_0363() {
         panic!()
     };
     let mut romeo = first.log_in("romeo", "here").await.unwrap();
-    let wish = "<iq id='slot' to='upload.localhost' type='get'><request xmlns='urn:xmpp:http:upload:0' filename='a.txt' size='5'/></iq>";
-    let slot = romeo.ask("slot", wish).await.unwrap();
+    let slot_request = "<iq id='slot' to='upload.localhost' type='get'><request xmlns='urn:xmpp:http:upload:0' filename='a.txt' size='5'/></iq>";
+    let slot = romeo.ask("slot", slot_request).await.unwrap();
     let slot = slot.child("slot", "urn:xmpp:http:upload:0").unwrap();
     let path = |name: &str| {
         let url = slot.child(name, "urn:xmpp:http:upload:0").unwrap();

@@ -1,4 +1,4 @@
-//! A client with stream management (XEP-0198), which goes on with its stream wherever it is.
+//! A client with stream management (XEP-0198) that can resume its stream on any node.
 
 use std::collections::VecDeque;
 
@@ -6,31 +6,31 @@ use rookery_testkit::{Client, ClientError, Cluster, Received, Server};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::stage::body;
+use crate::support::body;
 
 const SM: &str = "urn:xmpp:sm:3";
 
-/// One device of somebody, with a stream that outlives its connections.
-pub(crate) struct Device {
+/// A client whose stream outlives its connections.
+pub(crate) struct ResumableClient {
     client: Client,
     user: usize,
     stream: String,
-    /// Stanzas that it has received.
+    /// Number of stanzas received.
     handled: u32,
-    /// Messages that it has sent, and that are not acknowledged.
-    waiting: VecDeque<String>,
+    /// Sent messages that the server has not acknowledged.
+    unacknowledged: VecDeque<String>,
     acknowledged: u32,
-    /// What it was told, in order.
-    pub(crate) heard: Vec<String>,
+    /// Bodies of the received messages, in order.
+    pub(crate) received: Vec<String>,
 }
 
-impl Device {
-    /// Logs in on a node.
+impl ResumableClient {
+    /// Logs in on a node of a cluster.
     pub(crate) async fn start(cluster: &Cluster, node: usize, user: usize) -> Self {
         Self::start_on(&cluster.nodes[node], user).await
     }
 
-    /// The same on a node by itself.
+    /// Logs in on this server.
     pub(crate) async fn start_on(node: &Server, user: usize) -> Self {
         let mut client = node.log_in(&format!("user{user}"), "device").await.unwrap();
         client.become_available(0).await.unwrap();
@@ -42,24 +42,24 @@ impl Device {
             user,
             stream: enabled.attribute("id").unwrap().to_owned(),
             handled: 0,
-            waiting: VecDeque::new(),
+            unacknowledged: VecDeque::new(),
             acknowledged: 0,
-            heard: Vec::new(),
+            received: Vec::new(),
         }
     }
 
-    /// Writes a message.
+    /// Sends a chat message and requests an acknowledgement.
     pub(crate) async fn tell(&mut self, to: &str, text: &str) {
         let message = format!("<message to='{to}' type='chat'><body>{text}</body></message>");
-        self.waiting.push_back(message.clone());
+        self.unacknowledged.push_back(message.clone());
         let request = format!("{message}<r xmlns='{SM}'/>");
-        // If the connection is gone, it is sent again.
+        // If the connection is lost, `resume` sends the message again.
         if let Err(error) = self.client.send(request).await {
             assert!(matches!(error, ClientError::Io(_)), "{error}");
         }
     }
 
-    /// Reads until then, or until the connection is closed: whether it is.
+    /// Reads until the deadline or until the connection closes. Returns whether it has closed.
     pub(crate) async fn listen(&mut self, until: Instant) -> bool {
         loop {
             match self.client.receive_until(until).await {
@@ -81,19 +81,19 @@ impl Device {
             self.handled += 1;
             if element.name() == "message" {
                 assert_ne!(element.attribute("type"), Some("error"), "{element:?}");
-                self.heard.push(body(element));
+                self.received.push(body(element));
             }
         }
     }
 
     fn acknowledge(&mut self, handled: u32) {
         while self.acknowledged < handled {
-            self.waiting.pop_front().unwrap();
+            self.unacknowledged.pop_front().unwrap();
             self.acknowledged += 1;
         }
     }
 
-    /// Leaves its connection as it is, or breaks it, and goes on with its stream on a node.
+    /// Resumes the stream on a node, whether or not the old connection is still open.
     pub(crate) async fn resume(&mut self, server: &Server) {
         let (user, password) = (format!("user{}", self.user), Server::PASSWORD);
         let mut client = Client::connect(server.c2s).await.unwrap();
@@ -110,7 +110,7 @@ impl Device {
         assert!(answer.is("resumed", SM), "{answer:?}\n{}", server.log());
         self.client = client;
         self.acknowledge(answer.attribute("h").unwrap().parse().unwrap());
-        for message in self.waiting.clone() {
+        for message in self.unacknowledged.clone() {
             self.client.send(message).await.unwrap();
         }
         self.client
@@ -119,8 +119,8 @@ impl Device {
             .unwrap();
     }
 
-    /// Whether all that it sent is acknowledged.
-    pub(crate) fn is_heard(&self) -> bool {
-        self.waiting.is_empty()
+    /// Whether the server has acknowledged all sent messages.
+    pub(crate) fn is_all_acked(&self) -> bool {
+        self.unacknowledged.is_empty()
     }
 }

@@ -1,4 +1,4 @@
-//! People who come and go on all nodes while others write to them: nothing is lost, doubled or out of order.
+//! A user logs in and out on all nodes while others send messages: none is lost, duplicated or reordered.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,28 +7,28 @@ use rookery_testkit::{Client, ClientError, Cluster};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::stage::{account, body, nodes, present};
+use crate::support::{account, body, nodes, online};
 
 /// How long the last messages may take.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What somebody has heard: the numbers, by who sent them, in order.
-pub(crate) type Heard = BTreeMap<usize, Vec<u32>>;
+/// Numbers of the received messages in arrival order, by sender.
+pub(crate) type NumbersBySender = BTreeMap<usize, Vec<u32>>;
 
-pub(crate) fn hear(heard: &mut Heard, message: &Element) {
+pub(crate) fn record_message(received: &mut NumbersBySender, message: &Element) {
     let text = body(message);
     if let Some((who, number)) = text.split_once('.') {
-        let numbers = heard.entry(who.parse().unwrap()).or_default();
+        let numbers = received.entry(who.parse().unwrap()).or_default();
         numbers.push(number.parse().unwrap());
     }
 }
 
-/// Reads what comes until the client is quiet for a moment.
-pub(crate) async fn listen(client: &mut Client, heard: &mut Heard, quiet: Duration) {
+/// Records incoming messages until none arrives for `quiet`.
+pub(crate) async fn listen(client: &mut Client, received: &mut NumbersBySender, quiet: Duration) {
     loop {
         match client.receive_until(Instant::now() + quiet).await {
             Ok(rookery_testkit::Received::Element(element)) if element.name() == "message" => {
-                hear(heard, &element);
+                record_message(received, &element);
             }
             Ok(_) => {}
             Err(ClientError::Silence) => return,
@@ -37,34 +37,34 @@ pub(crate) async fn listen(client: &mut Client, heard: &mut Heard, quiet: Durati
     }
 }
 
-/// Logs in on one node after the other, listens for a while, and leaves: in order, so that what it was sent is known.
-async fn wander(cluster: &Cluster, user: usize, rounds: usize) -> Heard {
-    let mut heard = Heard::new();
+/// Logs in on one node after the other and receives for a while. Closes each stream cleanly, so no message is unread.
+async fn roam(cluster: &Cluster, user: usize, rounds: usize) -> NumbersBySender {
+    let mut received = NumbersBySender::new();
     for round in 0..rounds {
-        let mut client = present(cluster, (user + round) % 3, user, "wanderer").await;
-        listen(&mut client, &mut heard, Duration::from_millis(30)).await;
+        let mut client = online(cluster, (user + round) % 3, user, "wanderer").await;
+        listen(&mut client, &mut received, Duration::from_millis(30)).await;
         client.send("</stream:stream>").await.unwrap();
         loop {
             match client.receive().await.unwrap() {
                 rookery_testkit::Received::Element(element) if element.name() == "message" => {
-                    hear(&mut heard, &element);
+                    record_message(&mut received, &element);
                 }
                 rookery_testkit::Received::Closed => break,
                 _ => {}
             }
         }
     }
-    heard
+    received
 }
 
-/// Writes so many messages, some to the bare and some to the full address.
+/// Sends this many numbered messages to the bare JID of the user `to`.
 async fn write(cluster: &Cluster, user: usize, to: usize, messages: u32) {
-    let mut client = present(cluster, user % 3, user, "writer").await;
+    let mut client = online(cluster, user % 3, user, "writer").await;
     for number in 0..messages {
         let text = format!("{user}.{number}");
         client.tell(&account(to), &text).await.unwrap();
         if number % 10 == 9 {
-            // As fast as it is taken.
+            // Wait for the server to catch up.
             client.ping(&account(to)).await.unwrap();
         }
     }
@@ -75,17 +75,17 @@ async fn nothing_is_lost_doubled_or_overtaken_while_people_wander_from_node_to_n
     const MESSAGES: u32 = 500;
     let cluster = nodes(3).await;
     let writers = (1..4).map(|user| write(&cluster, user, 0, MESSAGES));
-    let (mut heard, _) = tokio::join!(
-        wander(&cluster, 0, 40),
+    let (mut received, _) = tokio::join!(
+        roam(&cluster, 0, 40),
         futures_util::future::join_all(writers)
     );
-    let mut last = present(&cluster, 0, 0, "last").await;
-    let deadline = Instant::now() + PATIENCE;
-    let all = |heard: &Heard| heard.values().map(Vec::len).sum::<usize>() >= 3 * MESSAGES as usize;
-    while !all(&heard) && Instant::now() < deadline {
-        listen(&mut last, &mut heard, Duration::from_millis(500)).await;
+    let mut last = online(&cluster, 0, 0, "last").await;
+    let deadline = Instant::now() + DELIVERY_TIMEOUT;
+    let all = |received: &NumbersBySender| received.values().map(Vec::len).sum::<usize>() >= 3 * MESSAGES as usize;
+    while !all(&received) && Instant::now() < deadline {
+        listen(&mut last, &mut received, Duration::from_millis(500)).await;
     }
-    for (who, numbers) in &heard {
+    for (who, numbers) in &received {
         let expected: Vec<u32> = (0..MESSAGES).collect();
         let wrong = numbers
             .iter()
@@ -97,5 +97,5 @@ async fn nothing_is_lost_doubled_or_overtaken_while_people_wander_from_node_to_n
             "from user{who}, at {wrong:?}: {around:?}"
         );
     }
-    assert_eq!(heard.len(), 3);
+    assert_eq!(received.len(), 3);
 }

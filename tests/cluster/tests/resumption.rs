@@ -1,4 +1,4 @@
-//! Streams that are resumed on another node (XEP-0198 §5): nothing is lost, doubled or out of order.
+//! Stream resumption on another node (XEP-0198 §5): no message is lost, duplicated or reordered.
 
 use std::time::Duration;
 
@@ -7,30 +7,30 @@ use rookery_testkit::Server;
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::managed::Device;
-use crate::stage::{account, crowd, nodes, present};
+use crate::resumable_client::ResumableClient;
+use crate::support::{account, three_nodes, nodes, online};
 
 /// How long the last messages may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn moment() -> Instant {
+fn short_deadline() -> Instant {
     Instant::now() + Duration::from_millis(10)
 }
 
-/// What somebody has written who has written so much.
+/// Returns the bodies of the first `count` messages of the user `from`.
 pub(crate) fn numbers(from: usize, count: usize) -> Vec<String> {
     (0..count)
         .map(|number| format!("{from}.{number}"))
         .collect()
 }
 
-/// Listens until all have heard so much and know that they were heard.
-pub(crate) async fn end(devices: &mut [Device], count: usize) {
-    let deadline = Instant::now() + PATIENCE;
-    let is_done = |device: &Device| device.heard.len() >= count && device.is_heard();
+/// Reads until each device has received `count` messages and all its own are acknowledged, or until the timeout.
+pub(crate) async fn until_delivered(devices: &mut [ResumableClient], count: usize) {
+    let deadline = Instant::now() + DELIVERY_TIMEOUT;
+    let is_done = |device: &ResumableClient| device.received.len() >= count && device.is_all_acked();
     while !devices.iter().all(is_done) && Instant::now() < deadline {
         for device in &mut *devices {
-            device.listen(moment()).await;
+            device.listen(short_deadline()).await;
         }
     }
 }
@@ -41,22 +41,22 @@ async fn stream_is_resumed_on_every_node_with_messages_in_flight_both_ways() {
     const MOVES: f64 = 24.0;
     const MESSAGES: usize = 20;
     let cluster = nodes(3).await;
-    let wanderer = Device::start(&cluster, 0, 0).await;
-    let mut both = [wanderer, Device::start(&cluster, 1, 1).await];
+    let roamer = ResumableClient::start(&cluster, 0, 0).await;
+    let mut both = [roamer, ResumableClient::start(&cluster, 1, 1).await];
     for round in 0..ROUNDS {
         for number in round * MESSAGES..(round + 1) * MESSAGES {
             both[1].tell(&account(0), &format!("1.{number}")).await;
             both[0].tell(&account(1), &format!("0.{number}")).await;
         }
         if round % 3 > 0 {
-            both[0].listen(moment()).await;
+            both[0].listen(short_deadline()).await;
         }
         let next = &cluster.nodes[(round + 1) % 3];
         both[0].resume(next).await;
     }
-    end(&mut both, ROUNDS * MESSAGES).await;
-    assert_eq!(both[0].heard, numbers(1, ROUNDS * MESSAGES));
-    assert_eq!(both[1].heard, numbers(0, ROUNDS * MESSAGES));
+    until_delivered(&mut both, ROUNDS * MESSAGES).await;
+    assert_eq!(both[0].received, numbers(1, ROUNDS * MESSAGES));
+    assert_eq!(both[1].received, numbers(0, ROUNDS * MESSAGES));
     let series = "rookery_sm_resumptions_total{origin=\"other_node\",result=\"ok\"}";
     let mut resumed = 0.0;
     for node in &cluster.nodes {
@@ -65,8 +65,8 @@ async fn stream_is_resumed_on_every_node_with_messages_in_flight_both_ways() {
     assert!(resumed >= MOVES, "{resumed} came from another node");
 }
 
-/// Logs in on a node that has not been drained.
-pub(crate) async fn come_back(devices: &mut [Device], servers: &[Server]) {
+/// Resumes each device whose connection has closed on one of these servers.
+pub(crate) async fn resume_closed(devices: &mut [ResumableClient], servers: &[Server]) {
     for (number, device) in devices.iter_mut().enumerate() {
         if device.listen(Instant::now()).await {
             device.resume(&servers[number % servers.len()]).await;
@@ -76,60 +76,60 @@ pub(crate) async fn come_back(devices: &mut [Device], servers: &[Server]) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_ends_gives_its_sessions_away_and_nothing_is_lost_doubled_or_out_of_order() {
-    const PEOPLE: usize = 150;
+    const USERS: usize = 150;
     const MESSAGES: usize = 30;
-    let mut cluster = crowd(PEOPLE).await;
+    let mut cluster = three_nodes(USERS).await;
     let mut devices = Vec::new();
-    for user in 0..PEOPLE {
-        devices.push(Device::start(&cluster, user % 3, user).await);
+    for user in 0..USERS {
+        devices.push(ResumableClient::start(&cluster, user % 3, user).await);
     }
     let mut leaving = cluster.nodes.remove(2);
     let talk = async {
         for number in 0..MESSAGES {
             for (user, device) in devices.iter_mut().enumerate() {
-                let to = account((user + 1) % PEOPLE);
+                let to = account((user + 1) % USERS);
                 device.tell(&to, &format!("{user}.{number}")).await;
             }
-            come_back(&mut devices, &cluster.nodes).await;
+            resume_closed(&mut devices, &cluster.nodes).await;
         }
     };
     let (status, ()) = tokio::join!(leaving.terminate(), talk);
     assert!(status.unwrap().success(), "{}", leaving.log());
-    let deadline = Instant::now() + PATIENCE;
-    let is_done = |device: &Device| device.heard.len() >= MESSAGES && device.is_heard();
+    let deadline = Instant::now() + DELIVERY_TIMEOUT;
+    let is_done = |device: &ResumableClient| device.received.len() >= MESSAGES && device.is_all_acked();
     while !devices.iter().all(is_done) && Instant::now() < deadline {
-        come_back(&mut devices, &cluster.nodes).await;
+        resume_closed(&mut devices, &cluster.nodes).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     for (user, device) in devices.iter().enumerate() {
-        let from = (user + PEOPLE - 1) % PEOPLE;
-        assert_eq!(device.heard, numbers(from, MESSAGES), "user{user}");
-        assert!(device.is_heard(), "user{user}");
+        let from = (user + USERS - 1) % USERS;
+        assert_eq!(device.received, numbers(from, MESSAGES), "user{user}");
+        assert!(device.is_all_acked(), "user{user}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_is_drained_has_no_sessions_until_it_serves_again() {
     let cluster = nodes(3).await;
-    let mut alice = Device::start(&cluster, 0, 0).await;
-    let mut simple = present(&cluster, 0, 2, "simple").await;
-    let mut bob = Device::start(&cluster, 1, 1).await;
+    let mut alice = ResumableClient::start(&cluster, 0, 0).await;
+    let mut simple = online(&cluster, 0, 2, "simple").await;
+    let mut bob = ResumableClient::start(&cluster, 1, 1).await;
     let drained = &cluster.nodes[0];
     let output = drained
         .command(&["node", "drain", "--timeout", "30"])
         .unwrap();
     assert!(output.status.success(), "{output:?}{}", drained.log());
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(said.contains("has 0 sessions"), "{said}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(stdout.contains("has 0 sessions"), "{stdout}");
     assert_eq!(drained.get("/readyz").await.unwrap().0, 503);
     let error = simple.until(|it| it.name() == "error").await.unwrap();
     let shutdown = |it: &Element| it.name() == "system-shutdown";
     assert!(error.children().any(shutdown), "{error:?}");
     bob.tell(&account(0), "still there?").await;
-    assert!(alice.listen(Instant::now() + PATIENCE).await);
+    assert!(alice.listen(Instant::now() + DELIVERY_TIMEOUT).await);
     alice.resume(&cluster.nodes[2]).await;
-    end(std::slice::from_mut(&mut alice), 1).await;
-    assert_eq!(alice.heard, ["still there?"]);
+    until_delivered(std::slice::from_mut(&mut alice), 1).await;
+    assert_eq!(alice.received, ["still there?"]);
     let output = drained.command(&["node", "undrain"]).unwrap();
     assert!(output.status.success(), "{output:?}");
     drained
@@ -141,17 +141,17 @@ async fn node_that_is_drained_has_no_sessions_until_it_serves_again() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_go_on_after_all_nodes_were_away_at_once() {
-    const PEOPLE: usize = 60;
+    const USERS: usize = 60;
     const MESSAGES: usize = 5;
-    let mut cluster = crowd(PEOPLE).await;
+    let mut cluster = three_nodes(USERS).await;
     let mut devices = Vec::new();
-    for user in 0..PEOPLE {
-        devices.push(Device::start(&cluster, user % 3, user).await);
+    for user in 0..USERS {
+        devices.push(ResumableClient::start(&cluster, user % 3, user).await);
     }
-    let write = async |devices: &mut [Device], from: usize| {
+    let write = async |devices: &mut [ResumableClient], from: usize| {
         for number in from..from + MESSAGES {
             for (user, device) in devices.iter_mut().enumerate() {
-                let to = account((user + 1) % PEOPLE);
+                let to = account((user + 1) % USERS);
                 device.tell(&to, &format!("{user}.{number}")).await;
             }
         }
@@ -164,14 +164,14 @@ async fn streams_go_on_after_all_nodes_were_away_at_once() {
     let started = join_all(cluster.nodes.iter_mut().map(Server::restart)).await;
     started.into_iter().for_each(Result::unwrap);
     for (user, device) in devices.iter_mut().enumerate() {
-        assert!(device.listen(Instant::now() + PATIENCE).await);
-        // Each second one comes back to another node.
+        assert!(device.listen(Instant::now() + DELIVERY_TIMEOUT).await);
+        // Every second device resumes on a different node.
         device.resume(&cluster.nodes[(user + user % 2) % 3]).await;
     }
     write(&mut devices, MESSAGES).await;
-    end(&mut devices, 2 * MESSAGES).await;
+    until_delivered(&mut devices, 2 * MESSAGES).await;
     for (user, device) in devices.iter().enumerate() {
-        let from = (user + PEOPLE - 1) % PEOPLE;
-        assert_eq!(device.heard, numbers(from, 2 * MESSAGES), "user{user}");
+        let from = (user + USERS - 1) % USERS;
+        assert_eq!(device.received, numbers(from, 2 * MESSAGES), "user{user}");
     }
 }

@@ -1,20 +1,20 @@
-//! The nodes that the tests play on.
+//! Helpers that start clusters and log in clients.
 
 use rookery_testkit::{Client, Cluster, Options, Server};
 use rookery_xml::Element;
 use tokio::time::{Duration, Instant, sleep};
 
-/// Nodes with the accounts `user0` to `user9`.
+/// Starts `count` nodes with the accounts `user0` to `user9`.
 pub(crate) async fn nodes(count: usize) -> Cluster {
     start(count, 10).await
 }
 
-/// Three nodes with so many accounts.
-pub(crate) async fn crowd(accounts: usize) -> Cluster {
+/// Starts three nodes with this many accounts.
+pub(crate) async fn three_nodes(accounts: usize) -> Cluster {
     start(3, accounts).await
 }
 
-/// So many nodes with so many accounts.
+/// Starts `count` nodes with this many accounts.
 pub(crate) async fn start(count: usize, accounts: usize) -> Cluster {
     let options = Options {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
@@ -26,20 +26,20 @@ pub(crate) async fn start(count: usize, accounts: usize) -> Cluster {
     Cluster::start(count, options).await.unwrap()
 }
 
-/// A client of an account, by its number, that is logged in on a node and available.
-pub(crate) async fn present(cluster: &Cluster, node: usize, user: usize, resource: &str) -> Client {
+/// Logs in the account with the number `user` on a node, and sends available presence.
+pub(crate) async fn online(cluster: &Cluster, node: usize, user: usize, resource: &str) -> Client {
     let user = format!("user{user}");
     let mut client = cluster.nodes[node].log_in(&user, resource).await.unwrap();
     client.become_available(0).await.unwrap();
     client
 }
 
-/// The address of an account.
+/// Returns the bare JID of the account with this number.
 pub(crate) fn account(user: usize) -> String {
     format!("user{user}@localhost")
 }
 
-/// What a message says.
+/// Returns the text of a message's body.
 pub(crate) fn body(message: &Element) -> String {
     let body = message.child("body", "jabber:client");
     body.map(|body| body.text().into_owned())

@@ -1,11 +1,11 @@
-//! People on different nodes notice nothing of them.
+//! Messages, presence and resource binding work across nodes as on a single server.
 
 use std::time::Duration;
 
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::stage::{account, body, nodes, present};
+use crate::support::{account, body, nodes, online};
 
 fn is_presence(element: &Element, from: &str) -> bool {
     let from = |jid: &str| jid.starts_with(from);
@@ -17,7 +17,7 @@ async fn messages_requests_and_presence_reach_people_on_every_node() {
     let cluster = nodes(3).await;
     let mut clients = Vec::new();
     for node in 0..3 {
-        clients.push(present(&cluster, node, node, "here").await);
+        clients.push(online(&cluster, node, node, "here").await);
     }
     for from in 0..3 {
         for to in 0..3 {
@@ -29,20 +29,20 @@ async fn messages_requests_and_presence_reach_people_on_every_node() {
             assert_eq!(body(&clients[to].hear().await.unwrap()), text);
         }
     }
-    // Nobody answers for an account without sessions but its home, wherever that is.
+    // The home answers for an account without sessions, on whichever node it runs.
     let version = "<query xmlns='jabber:iq:last'/>";
     for (from, client) in clients.iter_mut().enumerate() {
         let request = format!("<iq type='get' id='v{from}' to='user9@localhost'>{version}</iq>");
         let answer = client.ask(&format!("v{from}"), request).await.unwrap();
-        assert_eq!(answer.attribute("type"), Some("error"), "a stranger");
+        assert_eq!(answer.attribute("type"), Some("error"), "not a contact");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn contacts_on_other_nodes_see_who_comes_and_who_goes() {
     let cluster = nodes(3).await;
-    let mut alice = present(&cluster, 0, 1, "here").await;
-    let mut bob = present(&cluster, 1, 2, "there").await;
+    let mut alice = online(&cluster, 0, 1, "here").await;
+    let mut bob = online(&cluster, 1, 2, "there").await;
     alice
         .send("<presence to='user2@localhost' type='subscribe'/>")
         .await
@@ -57,7 +57,7 @@ async fn contacts_on_other_nodes_see_who_comes_and_who_goes() {
         .until(|it| is_presence(it, "user2@localhost/there"))
         .await
         .unwrap();
-    let second = present(&cluster, 2, 2, "elsewhere").await;
+    let second = online(&cluster, 2, 2, "elsewhere").await;
     alice
         .until(|it| is_presence(it, "user2@localhost/elsewhere"))
         .await
@@ -74,23 +74,23 @@ async fn contacts_on_other_nodes_see_who_comes_and_who_goes() {
         .await
         .unwrap();
     assert_eq!(gone.attribute("type"), Some("unavailable"));
-    // Whoever comes later asks, and is answered from where the contact is.
+    // A later session's presence probe is answered from the contact's node.
     alice.log_out().await.unwrap();
-    let _bob = present(&cluster, 2, 2, "again").await;
+    let _bob = online(&cluster, 2, 2, "again").await;
     let mut alice = cluster.nodes[1].log_in("user1", "later").await.unwrap();
     alice.send("<presence/>").await.unwrap();
     alice
         .until(|it| is_presence(it, "user2@localhost/again"))
         .await
         .unwrap();
-    // Only who has asked for the roster hears of subscriptions (RFC 6121 §2.2).
+    // Only a session that has requested the roster is notified of subscriptions (RFC 6121 §2.2).
     let roster = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
     alice.send(roster).await.unwrap();
     alice
         .until(|it| it.attribute("id") == Some("roster"))
         .await
         .unwrap();
-    // RFC 6121 §4.3.2: an account that there is not any more has no subscriptions.
+    // RFC 6121 §4.3.2: a deleted account has no subscriptions.
     let removed = cluster.nodes[0].command(&["user", "delete", "user2@localhost"]);
     assert!(removed.unwrap().status.success());
     alice
@@ -102,15 +102,15 @@ async fn contacts_on_other_nodes_see_who_comes_and_who_goes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn what_came_while_somebody_was_away_waits_for_him_on_every_node() {
     let cluster = nodes(3).await;
-    let mut alice = present(&cluster, 0, 1, "here").await;
+    let mut alice = online(&cluster, 0, 1, "here").await;
     for round in 0..6 {
         for number in 0..5 {
             let text = format!("{round}.{number}");
             alice.tell(&account(2), &text).await.unwrap();
         }
-        // Answered behind the messages.
+        // The ping is answered after the messages are handled.
         alice.ping("localhost").await.unwrap();
-        let mut bob = present(&cluster, round % 3, 2, "there").await;
+        let mut bob = online(&cluster, round % 3, 2, "there").await;
         for number in 0..5 {
             assert_eq!(
                 body(&bob.hear().await.unwrap()),
@@ -124,15 +124,15 @@ async fn what_came_while_somebody_was_away_waits_for_him_on_every_node() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resource_belongs_to_one_session_on_all_nodes() {
     let cluster = nodes(3).await;
-    let mut first = present(&cluster, 0, 1, "phone").await;
-    let mut second = present(&cluster, 1, 1, "phone").await;
+    let mut first = online(&cluster, 0, 1, "phone").await;
+    let mut second = online(&cluster, 1, 1, "phone").await;
     let error = first.until(|it| it.name() == "error").await.unwrap();
     assert!(
         error.children().any(|child| child.name() == "conflict"),
         "{error:?}"
     );
     first.closed().await.unwrap();
-    let mut bob = present(&cluster, 2, 2, "there").await;
+    let mut bob = online(&cluster, 2, 2, "there").await;
     bob.tell("user1@localhost/phone", "which?").await.unwrap();
     assert_eq!(body(&second.hear().await.unwrap()), "which?");
 }

@@ -1,4 +1,4 @@
-//! Nodes that die or stand still, and are not brought back by anybody: the others take over.
+//! Failover: the remaining nodes take over from a node that crashes or freezes and is not restarted.
 
 use std::time::Duration;
 
@@ -7,18 +7,17 @@ use rookery_testkit::{Client, Cluster, Server};
 use rookery_xml::Element;
 use tokio::time::{Instant, sleep};
 
-use crate::stage::{account, body, nodes, present};
+use crate::support::{account, body, nodes, online};
 
-/// How long the others may take after a crash: less than after a silence, in which a node may still live.
-const CRASH: Duration = Duration::from_secs(10);
+/// Time limit for failover after a crash. It is shorter than after a freeze, where the node may still be alive.
+const CRASH_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long they may take after a silence, on a machine that does other things, too.
-const SILENCE: Duration = Duration::from_secs(40);
+/// Time limit for failover after a freeze, with a margin for a loaded machine.
+const FREEZE_FAILOVER_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// How often somebody tries again.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Three nodes that all vote: one may be lost. The first leads.
+/// Starts three voters, which tolerate the loss of one. The first node is the leader.
 async fn three_voters() -> Cluster {
     let cluster = nodes(3).await;
     let voters = "rookery_raft_members{role=\"voter\"}";
@@ -28,8 +27,8 @@ async fn three_voters() -> Cluster {
     cluster
 }
 
-/// A client sees the presence of another one from now on.
-async fn follow(follower: (&mut Client, usize), other: (&mut Client, usize)) {
+/// Subscribes `follower` to the presence of `other`.
+async fn subscribe(follower: (&mut Client, usize), other: (&mut Client, usize)) {
     let (follower, other) = (
         (follower.0, account(follower.1)),
         (other.0, account(other.1)),
@@ -49,18 +48,18 @@ fn is_from(stanza: &Element, account: &str) -> bool {
     from.split('/').next() == Some(account)
 }
 
-/// Logs in as soon as the node lets the account in.
+/// Logs in, retrying until the node accepts the account.
 async fn log_in(node: &Server, user: usize, deadline: Instant) -> Client {
     loop {
         match node.log_in(&format!("user{user}"), "again").await {
             Ok(client) => return client,
             Err(error) if Instant::now() > deadline => panic!("user{user}: {error}"),
-            Err(_) => sleep(PAUSE).await,
+            Err(_) => sleep(RETRY_INTERVAL).await,
         }
     }
 }
 
-/// Has the server acknowledge what the client sends (XEP-0198).
+/// Enables stream management acknowledgements (XEP-0198).
 async fn enable_acks(client: &mut Client) {
     client
         .send("<enable xmlns='urn:xmpp:sm:3'/>")
@@ -69,7 +68,7 @@ async fn enable_acks(client: &mut Client) {
     client.until(|it| it.name() == "enabled").await.unwrap();
 }
 
-/// Waits until the server has acknowledged so many stanzas.
+/// Waits until the server has acknowledged this many stanzas.
 async fn acknowledged(client: &mut Client, stanzas: &str, deadline: Instant) {
     loop {
         client.send("<r xmlns='urn:xmpp:sm:3'/>").await.unwrap();
@@ -78,19 +77,20 @@ async fn acknowledged(client: &mut Client, stanzas: &str, deadline: Instant) {
             return;
         }
         assert!(Instant::now() < deadline, "{answer:?}, not {stanzas}");
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// A node is gone on which user 1 was, whom user 2 follows from another one: everybody is back in time, and told.
-async fn is_replaced(cluster: &Cluster, gone: usize, bob: &mut Client, within: Duration) {
+/// Checks the failover from the node of user 1: all users can log in again in time, and user 2, a subscriber on
+/// another node, sees user 1 go offline.
+async fn assert_failover(cluster: &Cluster, gone: usize, bob: &mut Client, within: Duration) {
     let begin = Instant::now();
     let deadline = begin + within;
     let others = [1, 2].map(|next| &cluster.nodes[(gone + next) % 3]);
-    let people = (3..10).chain([1]);
-    let come_back = people.map(|user| log_in(others[user % 2], user, deadline));
-    let hear_of_it = async {
-        // The home of that account was there.
+    let clients = (3..10).chain([1]);
+    let logins = clients.map(|user| log_in(others[user % 2], user, deadline));
+    let bob_is_notified = async {
+        // The home of user 1 was on the lost node.
         bob.tell(&account(1), "are you there?").await.unwrap();
         let leaves = |it: &Element| {
             let from = it.attribute("from") == Some("user1@localhost/here");
@@ -99,16 +99,16 @@ async fn is_replaced(cluster: &Cluster, gone: usize, bob: &mut Client, within: D
         bob.until(leaves).await.unwrap();
         acknowledged(bob, "1", deadline).await;
     };
-    let (mut people, ()) = tokio::join!(join_all(come_back), hear_of_it);
+    let (mut clients, ()) = tokio::join!(join_all(logins), bob_is_notified);
     assert!(begin.elapsed() < within, "{:?}", begin.elapsed());
-    let alice = people.last_mut().unwrap();
+    let alice = clients.last_mut().unwrap();
     alice.become_available(0).await.unwrap();
     assert_eq!(body(&alice.hear().await.unwrap()), "are you there?");
     bob.tell(&account(1), "good to see you").await.unwrap();
     assert_eq!(body(&alice.hear().await.unwrap()), "good to see you");
     acknowledged(bob, "2", deadline).await;
-    // Operators see the truth: these people, and nobody who tried in vain.
-    let sessions = format!("\nsessions  {}\n", people.len() + 1);
+    // The status counts exactly these sessions, and none from failed login attempts.
+    let sessions = format!("\nsessions  {}\n", clients.len() + 1);
     loop {
         let status = others[0].command(&["cluster", "status"]).unwrap();
         let status = String::from_utf8(status.stdout).unwrap();
@@ -116,75 +116,75 @@ async fn is_replaced(cluster: &Cluster, gone: usize, bob: &mut Client, within: D
             return;
         }
         assert!(Instant::now() < deadline, "{status}");
-        sleep(PAUSE).await;
+        sleep(RETRY_INTERVAL).await;
     }
 }
 
-/// A node with user 1 dies for good.
-async fn dies(gone: usize) {
+/// Kills the node of user 1 permanently, and checks the failover.
+async fn kill_and_check(gone: usize) {
     let mut cluster = three_voters().await;
-    let mut alice = present(&cluster, gone, 1, "here").await;
-    let mut bob = present(&cluster, (gone + 1) % 3, 2, "there").await;
-    follow((&mut bob, 2), (&mut alice, 1)).await;
+    let mut alice = online(&cluster, gone, 1, "here").await;
+    let mut bob = online(&cluster, (gone + 1) % 3, 2, "there").await;
+    subscribe((&mut bob, 2), (&mut alice, 1)).await;
     enable_acks(&mut bob).await;
     cluster.nodes[gone].kill().unwrap();
-    is_replaced(&cluster, gone, &mut bob, CRASH).await;
+    assert_failover(&cluster, gone, &mut bob, CRASH_FAILOVER_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_others_take_over_from_a_node_that_dies_for_good() {
-    dies(2).await;
+    kill_and_check(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_others_take_over_from_the_leader_when_it_dies_for_good() {
-    dies(0).await;
+    kill_and_check(0).await;
 }
 
-/// A node with user 1 is frozen until the others have taken over, and goes on then.
-async fn stands_still(still: usize) {
+/// Freezes the node of user 1 until the others have taken over, then lets it continue.
+async fn freeze_and_check(frozen: usize) {
     let mut cluster = three_voters().await;
-    let mut alice = present(&cluster, still, 1, "here").await;
-    let mut bob = present(&cluster, (still + 1) % 3, 2, "there").await;
-    follow((&mut bob, 2), (&mut alice, 1)).await;
+    let mut alice = online(&cluster, frozen, 1, "here").await;
+    let mut bob = online(&cluster, (frozen + 1) % 3, 2, "there").await;
+    subscribe((&mut bob, 2), (&mut alice, 1)).await;
     enable_acks(&mut bob).await;
-    cluster.nodes[still].signal("STOP").unwrap();
-    is_replaced(&cluster, still, &mut bob, SILENCE).await;
-    // It finds this when it goes on, and is not to act on it.
+    cluster.nodes[frozen].signal("STOP").unwrap();
+    assert_failover(&cluster, frozen, &mut bob, FREEZE_FAILOVER_TIMEOUT).await;
+    // The node reads this message when it continues, and must not deliver it.
     alice.tell(&account(2), "what did I miss?").await.unwrap();
-    cluster.nodes[still].signal("CONT").unwrap();
+    cluster.nodes[frozen].signal("CONT").unwrap();
     alice.closed().await.unwrap();
-    // Whoever looks after it starts it again, as a new run.
-    let status = cluster.nodes[still].exited().await.unwrap();
+    // The node exits so that its supervisor can start a new run.
+    let status = cluster.nodes[frozen].exited().await.unwrap();
     assert_eq!(status.code(), Some(1));
     bob.tell(&account(2), "the last").await.unwrap();
     assert_eq!(body(&bob.hear().await.unwrap()), "the last");
-    cluster.nodes[still].restart().await.unwrap();
-    log_in(&cluster.nodes[still], 3, Instant::now() + CRASH).await;
+    cluster.nodes[frozen].restart().await.unwrap();
+    log_in(&cluster.nodes[frozen], 3, Instant::now() + CRASH_FAILOVER_TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_stood_still_for_too_long_serves_nobody_when_it_goes_on_and_ends() {
-    stands_still(2).await;
+    freeze_and_check(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_stood_still_for_too_long_leads_and_serves_nobody_when_it_goes_on() {
-    stands_still(0).await;
+    freeze_and_check(0).await;
 }
 
-/// The oldest session of an account is on the node that dies, and with it the account's home.
+/// The node that crashes has the account's oldest session, and therefore its home.
 #[tokio::test(flavor = "multi_thread")]
 async fn sessions_on_other_nodes_go_on_when_the_home_of_their_account_dies() {
     let mut cluster = three_voters().await;
-    let _desk = present(&cluster, 2, 1, "desk").await;
-    let mut phone = present(&cluster, 0, 1, "phone").await;
-    let mut bob = present(&cluster, 1, 2, "there").await;
+    let _desk = online(&cluster, 2, 1, "desk").await;
+    let mut phone = online(&cluster, 0, 1, "phone").await;
+    let mut bob = online(&cluster, 1, 2, "there").await;
     enable_acks(&mut bob).await;
     bob.tell(&account(1), "are you there?").await.unwrap();
     assert_eq!(body(&phone.hear().await.unwrap()), "are you there?");
     cluster.nodes[2].kill().unwrap();
-    let deadline = Instant::now() + CRASH;
+    let deadline = Instant::now() + CRASH_FAILOVER_TIMEOUT;
     for number in 0..10 {
         bob.tell(&account(1), &number.to_string()).await.unwrap();
     }

@@ -1,7 +1,7 @@
-//! Nodes that were added get sessions of one that is full.
+//! `cluster rebalance` moves sessions from a loaded node to newly added ones.
 #![expect(
     clippy::disallowed_methods,
-    reason = "people talk while a command waits"
+    reason = "clients send messages while a command runs"
 )]
 
 use std::sync::Arc;
@@ -11,41 +11,41 @@ use rookery_testkit::Cluster;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
-use crate::managed::Device;
-use crate::moving::{PATIENCE, come_back, numbers};
-use crate::stage::{account, start};
+use crate::resumable_client::ResumableClient;
+use crate::resumption::{DELIVERY_TIMEOUT, resume_closed, numbers};
+use crate::support::{account, start};
 
-const PEOPLE: usize = 60;
+const USERS: usize = 60;
 const MESSAGES: usize = 30;
 
 const MOVED: &str = "rookery_rebalance_sessions_total{outcome=\"moved\"}";
 
-/// Has sessions move with these options, and waits until that is over: what the command said.
+/// Runs `cluster rebalance` with these options to completion, and returns its output.
 async fn rebalance(cluster: &Arc<Cluster>, options: &'static [&str]) -> String {
     let cluster = Arc::clone(cluster);
     let arguments = [&["cluster", "rebalance"], options].concat();
     let done = spawn_blocking(move || cluster.nodes[1].command(&arguments).unwrap());
     let done = done.await.unwrap();
-    let said = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
-    assert!(done.status.success(), "{said}");
-    said
+    let output = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+    assert!(done.status.success(), "{output}");
+    output
 }
 
-/// Everybody writes to the next one. Who loses his connection finds a new node.
-async fn talk(mut devices: Vec<Device>, cluster: Arc<Cluster>) -> Vec<Device> {
+/// Has each client send messages to the next one. A client that loses its connection resumes on a new node.
+async fn talk(mut devices: Vec<ResumableClient>, cluster: Arc<Cluster>) -> Vec<ResumableClient> {
     let new = &cluster.nodes[1..];
     for number in 0..MESSAGES {
         for (user, device) in devices.iter_mut().enumerate() {
-            let to = account((user + 1) % PEOPLE);
+            let to = account((user + 1) % USERS);
             device.tell(&to, &format!("{user}.{number}")).await;
         }
-        come_back(&mut devices, new).await;
+        resume_closed(&mut devices, new).await;
         sleep(Duration::from_millis(50)).await;
     }
-    let deadline = Instant::now() + PATIENCE;
-    let is_done = |device: &Device| device.heard.len() >= MESSAGES && device.is_heard();
+    let deadline = Instant::now() + DELIVERY_TIMEOUT;
+    let is_done = |device: &ResumableClient| device.received.len() >= MESSAGES && device.is_all_acked();
     while !devices.iter().all(is_done) && Instant::now() < deadline {
-        come_back(&mut devices, new).await;
+        resume_closed(&mut devices, new).await;
         sleep(Duration::from_millis(10)).await;
     }
     devices
@@ -53,17 +53,17 @@ async fn talk(mut devices: Vec<Device>, cluster: Arc<Cluster>) -> Vec<Device> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_nodes_get_sessions_of_a_full_one_and_nothing_is_lost_doubled_or_out_of_order() {
-    let mut cluster = start(1, PEOPLE).await;
+    let mut cluster = start(1, USERS).await;
     let mut devices = Vec::new();
-    for user in 0..PEOPLE {
-        devices.push(Device::start(&cluster, 0, user).await);
+    for user in 0..USERS {
+        devices.push(ResumableClient::start(&cluster, 0, user).await);
     }
     for _ in 0..2 {
         cluster.grow().await.unwrap();
     }
     let cluster = Arc::new(cluster);
     let full = &cluster.nodes[0];
-    // Those who have just come are left alone.
+    // Sessions below the default minimum age are not moved.
     rebalance(&cluster, &[]).await;
     assert_eq!(full.metric(MOVED).await.unwrap(), Some(0.0));
 
@@ -76,21 +76,21 @@ async fn new_nodes_get_sessions_of_a_full_one_and_nothing_is_lost_doubled_or_out
         sleep(Duration::from_millis(20)).await;
     }
     rebalance(&cluster, &["--stop"]).await;
-    let said = slow.await.unwrap();
-    assert!(said.contains("sessions are still to move"), "{said}");
+    let output = slow.await.unwrap();
+    assert!(output.contains("sessions are still to move"), "{output}");
     let moved = full.metric(MOVED).await.unwrap();
     assert!(moved < Some(10.0), "{moved:?}");
 
-    let said = rebalance(&cluster, &["--min-age", "0"]).await;
-    // Two thirds of all have gone.
+    let output = rebalance(&cluster, &["--min-age", "0"]).await;
+    // Two thirds of the sessions have moved.
     full.until_metric(MOVED, 40.0).await.unwrap();
-    assert_eq!(said.matches("serving").count(), 3, "{said}");
+    assert_eq!(output.matches("serving").count(), 3, "{output}");
     full.until_metric("rookery_rebalance_sessions", 0.0)
         .await
         .unwrap();
     for (user, device) in talking.await.unwrap().iter().enumerate() {
-        let from = (user + PEOPLE - 1) % PEOPLE;
-        assert_eq!(device.heard, numbers(from, MESSAGES), "user{user}");
-        assert!(device.is_heard(), "user{user}");
+        let from = (user + USERS - 1) % USERS;
+        assert_eq!(device.received, numbers(from, MESSAGES), "user{user}");
+        assert!(device.is_all_acked(), "user{user}");
     }
 }
