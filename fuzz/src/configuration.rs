@@ -1,11 +1,10 @@
-//! Configuration: a file gives either settings that say the same when they are written and read back, or problems
-//! of which each says where it stands.
+//! Configuration: a file yields either settings that survive a round trip, or errors that each name their location.
 //!
-//! After a NUL come variables of the environment, `NAME=value`, with a NUL between them.
+//! Environment variables follow the file as `NAME=value`, each preceded by a NUL.
 
 use rookery_server::config::{self, Config, Origin};
 
-/// Tries one file.
+/// Checks one configuration file.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -19,7 +18,7 @@ pub fn check(bytes: &[u8]) {
     match config::parse("r.toml", file, &variables) {
         Ok(config) => check_settings(&config),
         Err(problems) => {
-            assert!(!problems.0.is_empty(), "refused without a reason");
+            assert!(!problems.0.is_empty(), "rejected without an error");
             for problem in &problems.0 {
                 let has_place = problem.origin != Origin::Default || !problem.key.is_empty();
                 assert!(has_place && !problem.text.is_empty(), "{problem}");
@@ -32,5 +31,5 @@ fn check_settings(config: &Config) {
     let written = toml::to_string(config);
     assert!(written.is_ok(), "{written:?}");
     let read = config::parse("r.toml", &written.unwrap_or_default(), &[]);
-    assert_eq!(read.as_ref(), Ok(config), "other settings");
+    assert_eq!(read.as_ref(), Ok(config), "changed in a round trip");
 }

@@ -1,9 +1,9 @@
-//! Data forms (XEP-0004): what is read from a form says the same when it is written and read again.
+//! Data forms (XEP-0004): a parsed form is unchanged after it is serialised and parsed again.
 
 use rookery_stanza::payload::data_form::Form;
 use rookery_xml::Element;
 
-/// Tries one element as a form.
+/// Checks one element as a data form.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -13,7 +13,7 @@ pub fn check(bytes: &[u8]) {
         .and_then(|element| Form::parse(&element));
     let Some(form) = form else { return };
     let written = form.to_element();
-    assert_eq!(Form::parse(&written).as_ref(), Some(&form), "another form");
+    assert_eq!(Form::parse(&written).as_ref(), Some(&form), "form changed");
     let bytes = written.to_bytes("");
     let read = std::str::from_utf8(&bytes)
         .ok()
@@ -21,7 +21,7 @@ pub fn check(bytes: &[u8]) {
     assert_eq!(
         read.as_ref(),
         Some(&written),
-        "it changed when it was written"
+        "the element changed in a round trip"
     );
     if let Some(field) = form.fields.first() {
         field.boolean();

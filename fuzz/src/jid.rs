@@ -1,12 +1,12 @@
-//! Addresses: preparation is idempotent, text reads back, parts keep their lengths (RFC 7622 §3).
+//! JIDs: preparation is idempotent, a JID parses back from its text, and parts obey the length limit (RFC 7622 §3).
 
 use rookery_stanza::jid::{enforce_localpart, enforce_resourcepart};
 use rookery_stanza::{BareJid, Jid};
 
-/// RFC 7622 §3.2 to §3.4.
-const MOST_OCTETS: usize = 1023;
+/// Length limit of each part (RFC 7622 §3.2 to §3.4).
+const MAX_PART_OCTETS: usize = 1023;
 
-/// Tries one text, as an address and as each of its parts.
+/// Checks one string as a JID, as a localpart and as a resourcepart.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
@@ -17,7 +17,7 @@ pub fn check(bytes: &[u8]) {
     for enforce in [enforce_localpart, enforce_resourcepart] {
         if let Ok(part) = enforce(text) {
             assert_eq!(enforce(&part).as_deref(), Ok(&*part), "not idempotent");
-            assert!((1..=MOST_OCTETS).contains(&part.len()));
+            assert!((1..=MAX_PART_OCTETS).contains(&part.len()));
         }
     }
     if let Ok(local) = enforce_localpart(text) {
@@ -34,17 +34,17 @@ fn check_address(jid: &Jid) {
     assert_eq!(
         Jid::parse(jid.as_str()).as_ref(),
         Ok(jid),
-        "it does not read back"
+        "the JID changed in a round trip"
     );
     assert_eq!(jid.to_string(), jid.as_str());
     let parts = Jid::from_parts(jid.local(), jid.domain(), jid.resource());
-    assert_eq!(parts.as_ref(), Ok(jid), "its parts make another address");
+    assert_eq!(parts.as_ref(), Ok(jid), "the parts make a different JID");
     for part in [jid.local(), Some(jid.domain()), jid.resource()]
         .into_iter()
         .flatten()
     {
         assert!(
-            (1..=MOST_OCTETS).contains(&part.len()),
+            (1..=MAX_PART_OCTETS).contains(&part.len()),
             "{} octets",
             part.len()
         );

@@ -1,16 +1,16 @@
-//! What holds for any bytes whatever: properties that libFuzzer tries to break, each with its corpus.
+//! Fuzz targets: properties that must hold for arbitrary input, each with a corpus.
 //!
-//! A module is one target. Its `check` takes bytes that anybody may have made up, and panics when something does
-//! not hold that has to: not only that nothing crashes, but that what is accepted says the same to whoever reads
-//! it next. `fuzz/run` lets libFuzzer drive it, guided by coverage; `cargo test -p rookery-fuzz` tries the corpus,
-//! in which every finding stays.
+//! Each module is one target. Its `check` takes arbitrary bytes and panics if a property is violated. Beyond the
+//! absence of crashes, the targets check that accepted input keeps its meaning when it is written and parsed again.
+//! `fuzz/run` drives a target with coverage-guided libFuzzer; `cargo test -p rookery-fuzz` runs the corpus, which
+//! keeps every finding.
 
 #[cfg(feature = "configuration")]
 pub mod configuration;
 pub mod data_form;
 pub mod jid;
 pub mod negotiation;
-// It has a source of another crate inside, which has its tests there.
+// Excluded from unit tests: it includes a source file of another crate, whose tests run there.
 #[cfg(not(test))]
 pub mod proxy_header;
 pub mod records;

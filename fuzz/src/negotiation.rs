@@ -1,8 +1,7 @@
-//! Whole streams: whatever the client sends, and whenever the server's other parts answer, nothing comes out of
-//! order, nothing is granted that was not proved, and what the server writes is a stream.
+//! Stream negotiation: steps happen in order, nothing is granted without proof, and the output is well-formed.
 //!
-//! The first byte chooses how the stream is secured. The rest is what the client sends; bytes that UTF-8 never
-//! has are events between it: see `happens`.
+//! This must hold for any client input and any timing of the server's other components. The first byte selects the
+//! TLS mode. The rest is the client's input, in which bytes that never occur in UTF-8 are events: see `inject_event`.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,37 +15,37 @@ use rookery_stream::{
 };
 use rookery_xml::{Element, Limits, Scanner};
 
-/// An event of its own; the others begin at [`EVENTS`].
-const ANSWERED: u8 = 0xC0;
-const EVENTS: u8 = 0xF5;
-/// No event but a cut.
-const CUT: u8 = 0xFF;
+/// Event byte that answers a request made before login. The other events start at [`FIRST_EVENT`].
+const ANSWER_EVENT: u8 = 0xC0;
+const FIRST_EVENT: u8 = 0xF5;
+/// Splits the input into two reads, without an event.
+const SPLIT: u8 = 0xFF;
 
-/// The most effects of one call: enough of them end a turn, and the last frame may have a few.
-const MOST_AT_ONCE: usize = 64 + 8;
+/// Limit on the effects of one call: the number that ends a turn, plus a few for the last frame.
+const MAX_EFFECTS_PER_CALL: usize = 64 + 8;
 
 const HOST: &str = "h.example";
 const ACCOUNT: &str = "juliet@h.example";
 
 #[derive(Debug)]
-struct Host;
+struct StubService;
 
-/// A stream, with what has to have happened before what.
-struct Play {
+/// A negotiation under test, and the state needed to check the order of its effects.
+struct NegotiationHarness {
     stream: Negotiation,
     config: Arc<Config>,
     security: Security,
     now: Instant,
-    /// What was sent since the stream was opened last.
+    /// The server's output since the last stream header.
     sent: Vec<u8>,
     has_tls: bool,
     wants_tls: bool,
     wants_verdict: bool,
     wants_resource: bool,
-    /// Whether the resource that is wanted is that of another stream.
+    /// Whether the pending resource request is a resumption.
     wants_resume: bool,
     wants_answer: bool,
-    /// The verdict or the resource that is being told.
+    /// Whether a requested SASL success is being handled, and whether a requested resource was granted.
     proved: bool,
     granted: bool,
     is_authenticated: bool,
@@ -55,34 +54,34 @@ struct Play {
     is_over: bool,
     logins: u32,
     binds: u32,
-    /// All that happened, for comparison.
+    /// All effects so far, for comparing two runs.
     transcript: Vec<String>,
 }
 
-/// Tries one stream, in pieces and whole.
+/// Checks one stream, both in pieces and whole.
 pub fn check(bytes: &[u8]) {
-    let Some((&security, said)) = bytes.split_first() else {
+    let Some((&security, input)) = bytes.split_first() else {
         return;
     };
     let now = Clock::system().now().into_std();
-    let play = Play::new(security, now);
-    // What comes right behind `<starttls/>` is refused, what comes later is for TLS (RFC 6120 §5.4.3.1).
-    let has_starttls = play.offers_starttls();
-    let in_pieces = play.run(said);
+    let harness = NegotiationHarness::new(security, now);
+    // Splits matter with STARTTLS: data right after `<starttls/>` is refused, later data is TLS (RFC 6120 §5.4.3.1).
+    let has_starttls = harness.offers_starttls();
+    let in_pieces = harness.run(input);
     if !has_starttls {
-        let whole: Vec<u8> = said.iter().copied().filter(|&byte| byte != CUT).collect();
-        let at_once = Play::new(security, now).run(&whole);
-        assert_eq!(in_pieces, at_once, "cuts make a difference");
+        let whole: Vec<u8> = input.iter().copied().filter(|&byte| byte != SPLIT).collect();
+        let at_once = NegotiationHarness::new(security, now).run(&whole);
+        assert_eq!(in_pieces, at_once, "the result depends on the splits");
     }
 }
 
 fn is_event(byte: u8) -> bool {
-    byte >= EVENTS || byte == ANSWERED
+    byte >= FIRST_EVENT || byte == ANSWER_EVENT
 }
 
-// === impl Host ===
+// === impl StubService ===
 
-impl Service for Host {
+impl Service for StubService {
     fn default_host(&self) -> &str {
         HOST
     }
@@ -124,9 +123,9 @@ impl Service for Host {
     }
 }
 
-// === impl Play ===
+// === impl NegotiationHarness ===
 
-impl Play {
+impl NegotiationHarness {
     fn new(security: u8, now: Instant) -> Self {
         let security = match security % 4 {
             0 => Security::DirectTls,
@@ -142,7 +141,7 @@ impl Play {
             ..Config::default()
         });
         Self {
-            stream: Negotiation::new(config.clone(), Arc::new(Host), security, now),
+            stream: Negotiation::new(config.clone(), Arc::new(StubService), security, now),
             config,
             security,
             now,
@@ -172,44 +171,44 @@ impl Play {
         )
     }
 
-    /// Plays all of it, and tells what happened.
-    fn run(mut self, said: &[u8]) -> Vec<String> {
-        for piece in said.split_inclusive(|&byte| is_event(byte)) {
+    /// Feeds the whole input, and returns the transcript.
+    fn run(mut self, input: &[u8]) -> Vec<String> {
+        for piece in input.split_inclusive(|&byte| is_event(byte)) {
             match piece.split_last() {
                 Some((&event, text)) if is_event(event) => {
-                    self.hears(text);
-                    self.happens(event);
+                    self.feed(text);
+                    self.inject_event(event);
                 }
-                _ => self.hears(piece),
+                _ => self.feed(piece),
             }
         }
         self.check_written();
         self.transcript
     }
 
-    /// The client says something.
-    fn hears(&mut self, text: &[u8]) {
+    /// Feeds bytes from the client.
+    fn feed(&mut self, text: &[u8]) {
         if text.is_empty() {
             return;
         }
         let mut effects = Vec::new();
         self.stream.receive(text, self.now, &mut effects);
-        self.take(&effects);
-        self.goes_on();
+        self.check_effects(&effects);
+        self.drain();
     }
 
-    /// What was received already is read on, as the owner of a connection has to do.
-    fn goes_on(&mut self) {
+    /// Processes the input that is already buffered, as the owner of a connection must.
+    fn drain(&mut self) {
         while self.stream.has_more() || self.proved {
             self.proved = false;
             let mut effects = Vec::new();
             self.stream.receive(b"", self.now, &mut effects);
-            self.take(&effects);
+            self.check_effects(&effects);
         }
     }
 
-    /// Something happens outside of the stream, whether it was asked for or not.
-    fn happens(&mut self, event: u8) {
+    /// Injects an event from outside the stream, whether or not the negotiation asked for it.
+    fn inject_event(&mut self, event: u8) {
         let input = match event {
             0xF5 => {
                 self.has_tls |= self.wants_tls;
@@ -247,7 +246,7 @@ impl Play {
                     Input::BindRefused(Condition::Conflict.into())
                 }
             }
-            ANSWERED => {
+            ANSWER_EVENT => {
                 self.wants_answer = false;
                 Input::Answered(Ok(None))
             }
@@ -262,8 +261,8 @@ impl Play {
         };
         let mut effects = Vec::new();
         self.stream.handle(input, self.now, &mut effects);
-        self.take(&effects);
-        self.goes_on();
+        self.check_effects(&effects);
+        self.drain();
     }
 
     fn verdict(&mut self, account: Option<BareJid>) -> Input {
@@ -282,10 +281,10 @@ impl Play {
         })
     }
 
-    /// Holds each effect against what has happened before it.
-    fn take(&mut self, effects: &[Effect]) {
+    /// Checks that each effect is allowed in the current state.
+    fn check_effects(&mut self, effects: &[Effect]) {
         assert!(
-            effects.len() <= MOST_AT_ONCE,
+            effects.len() <= MAX_EFFECTS_PER_CALL,
             "{} effects at once",
             effects.len()
         );
@@ -297,9 +296,9 @@ impl Play {
                 self.transcript.push(format!("{effect:?}"));
             }
             match effect {
-                Effect::Send(bytes) => self.writes(bytes, had_proof),
-                Effect::StartTls => self.starts_tls(),
-                Effect::Sasl(request) => self.logs_in(request),
+                Effect::Send(bytes) => self.check_output(bytes, had_proof),
+                Effect::StartTls => self.check_starttls(),
+                Effect::Sasl(request) => self.check_sasl(request),
                 Effect::BeforeLogin(request) => {
                     assert!(
                         self.has_tls && !self.is_authenticated,
@@ -311,7 +310,7 @@ impl Play {
                 Effect::Authenticated(account) => {
                     assert!(
                         had_proof && !self.is_authenticated,
-                        "nobody has proved anything"
+                        "authenticated without a proof"
                     );
                     assert_eq!(account.as_str(), ACCOUNT);
                     self.is_authenticated = true;
@@ -326,10 +325,10 @@ impl Play {
                 }
                 Effect::Stanza(_) | Effect::StanzaFault(_) | Effect::Nonza(_) => {
                     self.is_bound |= self.granted;
-                    assert!(self.is_bound, "a stanza before a resource");
+                    assert!(self.is_bound, "a stanza before binding");
                 }
                 Effect::Closing(_) => {
-                    assert!(!self.is_closing, "it ends twice");
+                    assert!(!self.is_closing, "closed twice");
                     self.is_closing = true;
                 }
                 Effect::Disconnect => {
@@ -340,17 +339,17 @@ impl Play {
         }
         self.is_bound |= self.granted;
         assert_eq!(self.stream.is_ending(), self.is_closing);
-        assert!(!self.stream.is_bound() || self.is_bound, "bound to nothing");
+        assert!(!self.stream.is_bound() || self.is_bound, "not granted");
         assert_eq!(self.stream.account().is_some(), self.is_authenticated);
     }
 
-    fn starts_tls(&mut self) {
+    fn check_starttls(&mut self) {
         assert!(!self.has_tls && !self.is_authenticated, "TLS within TLS");
         assert!(self.offers_starttls(), "TLS that was not offered");
         self.wants_tls = true;
     }
 
-    fn logs_in(&mut self, request: &SaslRequest) {
+    fn check_sasl(&mut self, request: &SaslRequest) {
         let is_ready = self.has_tls
             || matches!(
                 self.security,
@@ -382,13 +381,13 @@ impl Play {
         }
     }
 
-    /// What the server writes is what it may say now.
-    fn writes(&mut self, bytes: &[u8], had_proof: bool) {
+    /// Checks that the server's output is allowed in the current state.
+    fn check_output(&mut self, bytes: &[u8], had_proof: bool) {
         let text = String::from_utf8_lossy(bytes);
         self.transcript.push(text.clone().into_owned());
-        let says = |what: &str| text.starts_with(what);
+        let starts_with = |what: &str| text.starts_with(what);
         assert!(
-            !says("<success") || had_proof || self.is_authenticated,
+            !starts_with("<success") || had_proof || self.is_authenticated,
             "success without a proof"
         );
         assert!(
@@ -407,14 +406,14 @@ impl Play {
             !(text.contains("<starttls") && self.has_tls),
             "STARTTLS is offered again"
         );
-        if says("<?xml") {
+        if starts_with("<?xml") {
             self.check_written();
             self.sent.clear();
         }
         self.sent.extend_from_slice(bytes);
     }
 
-    /// What was sent since the last header is a stream, or the beginning of one.
+    /// Checks that the output since the last header is a stream, or a prefix of one that ends between elements.
     fn check_written(&self) {
         let mut scanner = Scanner::new(&Limits::default());
         let mut rest = self.sent.as_slice();
@@ -432,6 +431,6 @@ impl Play {
             | rookery_xml::Frame::End { len }) = frame;
             rest = rest.get(len..).unwrap_or_default();
         }
-        assert!(rest.is_empty(), "half an element is sent");
+        assert!(rest.is_empty(), "an incomplete element was sent");
     }
 }

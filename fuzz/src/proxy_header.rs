@@ -1,21 +1,20 @@
-//! PROXY headers: they say the same however they are cut, belong to one of the two versions, and are never longer
-//! than anybody has to send.
+//! PROXY headers: the result is the same however the input is split, and a header is version 1 or 2 and bounded.
 //!
-//! The first byte says how the rest is cut.
+//! The first byte is the size of the pieces that the rest is split into.
 
 use rookery_lifecycle::proxy::{HeaderError, HeaderReader, Source};
 
-/// No header is longer.
-const MOST_BYTES: usize = 4096;
+/// Upper bound on the length of a header.
+const MAX_HEADER_BYTES: usize = 4096;
 
-/// Tries the beginning of one connection.
+/// Checks the first bytes of one connection.
 pub fn check(bytes: &[u8]) {
     let Some((&cut, stream)) = bytes.split_first() else {
         return;
     };
     let whole = read(&[stream]);
     let pieces: Vec<_> = stream.chunks(usize::from(cut).max(1)).collect();
-    assert_eq!(whole, read(&pieces), "cuts make a difference");
+    assert_eq!(whole, read(&pieces), "the result depends on the splits");
     let Some(&first) = stream.first() else {
         return;
     };
@@ -23,17 +22,17 @@ pub fn check(bytes: &[u8]) {
         assert_eq!(whole, Err(HeaderError::Missing));
     }
     if let Ok((taken, source)) = whole {
-        assert!(taken <= MOST_BYTES, "{taken} bytes are taken");
+        assert!(taken <= MAX_HEADER_BYTES, "{taken} bytes are taken");
         assert!(
             source.is_some() || taken == stream.len(),
-            "bytes are left without an end"
+            "an incomplete header left bytes unread"
         );
         let header = stream.get(..taken).unwrap_or_default();
-        assert_eq!(read(&[header]), whole, "what follows makes a difference");
+        assert_eq!(read(&[header]), whole, "the result depends on later bytes");
     }
 }
 
-/// Reads what arrives in these pieces: how many bytes belong to the header, and what it says.
+/// Reads a header from these pieces. Returns its length and the source that it names.
 fn read(pieces: &[&[u8]]) -> Result<(usize, Option<Source>), HeaderError> {
     let mut reader = HeaderReader::default();
     let mut bytes = 0;

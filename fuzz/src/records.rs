@@ -1,5 +1,4 @@
-//! Records of the store: what can be read is written and read back as the same value; everything else is
-//! corrupt, and never unavailable.
+//! Store records: a record that decodes survives a round trip. Any other is reported as corrupt, never as unavailable.
 
 use std::fmt::Debug;
 
@@ -7,7 +6,7 @@ use rookery_session::SavedSession;
 use rookery_storage::record::Record;
 use rookery_storage::{Client, Credentials, RosterItem, StoreError};
 
-/// Tries one record as each kind of value.
+/// Checks one record as each type of value.
 pub fn check(bytes: &[u8]) {
     check_as::<Client>(bytes);
     check_as::<Credentials>(bytes);
@@ -15,7 +14,7 @@ pub fn check(bytes: &[u8]) {
     if let Ok(session) = SavedSession::from_record(bytes) {
         let record = session.to_record();
         let again = SavedSession::from_record(&record).map(|again| again.to_record());
-        assert_eq!(again, Ok(record), "another session");
+        assert_eq!(again, Ok(record), "the session changed in a round trip");
     }
 }
 
@@ -26,10 +25,10 @@ fn check_as<R: Record + PartialEq + Debug>(bytes: &[u8]) {
             assert_eq!(
                 R::from_record(&record).as_ref(),
                 Ok(&value),
-                "another value"
+                "the value changed in a round trip"
             );
         }
         Err(StoreError::Corrupt(reason)) => assert!(reason.starts_with(R::NAME), "{reason}"),
-        Err(other) => assert_eq!(other.to_string(), "", "it will never be better"),
+        Err(other) => assert_eq!(other.to_string(), "", "not reported as corrupt"),
     }
 }

@@ -1,4 +1,4 @@
-//! XML as rxml reads it, an independent parser that is strict by construction.
+//! Reference parser for differential tests: rxml, which is independent of ours and strict by construction.
 
 use std::collections::BTreeMap;
 
@@ -6,29 +6,29 @@ use rxml::parser::{Options, WithOptions as _};
 use rxml::parser::{RawEvent, RawQName};
 use rxml::{Event, Parse as _, Parser, RawParser};
 
-/// What a document says, whatever it looks like.
+/// A piece of a document's content, independent of how it is serialised.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Saying {
+pub(crate) enum XmlToken {
     /// Namespace and name of an element, and its attributes.
     Start(String, String, BTreeMap<(String, String), String>),
-    /// Text without a tag inside.
+    /// Adjacent character data, merged.
     Text(String),
     /// The end of an element.
     End,
 }
 
-/// Reads an element as it stands in a stream of `jabber:client`; `None` if rxml refuses it.
-pub(crate) fn read(element: &[u8]) -> Option<Vec<Saying>> {
+/// Parses an element in the context of a `jabber:client` stream. Returns `None` if rxml rejects it.
+pub(crate) fn read(element: &[u8]) -> Option<Vec<XmlToken>> {
     const STREAM: &[u8] = b"<stream:stream xmlns='jabber:client' \
         xmlns:stream='http://etherx.jabber.org/streams' xmlns:p='urn:p'>";
     let document = [STREAM, element, b"</stream:stream>"].concat();
-    let mut said = Vec::new();
+    let mut tokens = Vec::new();
     Parser::with_options(options())
         .parse_all(&mut document.as_slice(), true, |event| {
-            hear(event, &mut said);
+            push_event(event, &mut tokens);
         })
         .ok()?;
-    Some(said)
+    Some(tokens)
 }
 
 fn options() -> Options {
@@ -38,7 +38,7 @@ fn options() -> Options {
     }
 }
 
-fn hear(event: Event, said: &mut Vec<Saying>) {
+fn push_event(event: Event, tokens: &mut Vec<XmlToken>) {
     match event {
         Event::XmlDeclaration(..) => {}
         Event::StartElement(_, (namespace, name), attributes) => {
@@ -48,59 +48,61 @@ fn hear(event: Event, said: &mut Vec<Saying>) {
                     ((space.to_string(), name.to_string()), value.clone())
                 })
                 .collect();
-            said.push(Saying::Start(
+            tokens.push(XmlToken::Start(
                 namespace.to_string(),
                 name.to_string(),
                 attributes,
             ));
         }
-        Event::EndElement(_) => said.push(Saying::End),
-        Event::Text(_, text) => hear_text(text, said),
+        Event::EndElement(_) => tokens.push(XmlToken::End),
+        Event::Text(_, text) => push_text(text, tokens),
     }
 }
 
-fn hear_text(text: String, said: &mut Vec<Saying>) {
-    match said.last_mut() {
+fn push_text(text: String, tokens: &mut Vec<XmlToken>) {
+    match tokens.last_mut() {
         _ if text.is_empty() => {}
-        Some(Saying::Text(before)) => before.push_str(&text),
-        _ => said.push(Saying::Text(text)),
+        Some(XmlToken::Text(before)) => before.push_str(&text),
+        _ => tokens.push(XmlToken::Text(text)),
     }
 }
 
-/// What an element says with its prefixes and declarations, as its canonical form has them: names and attributes, as
-/// they are written, and text. `None` if rxml refuses it.
-pub(crate) fn canonical(mut element: &[u8]) -> Option<Vec<Saying>> {
+/// Parses an element into its canonical form, which keeps prefixes and namespace declarations as written.
+/// Returns `None` if rxml rejects it.
+pub(crate) fn canonical(mut element: &[u8]) -> Option<Vec<XmlToken>> {
     let name = |(prefix, name): RawQName| {
         (
             prefix.map_or_else(String::new, |it| it.to_string()),
             name.to_string(),
         )
     };
-    let mut said = Vec::new();
+    let mut tokens = Vec::new();
     RawParser::with_options(options())
         .parse_all(&mut element, true, |event| match event {
             RawEvent::ElementHeadOpen(_, opened) => {
                 let (prefix, name) = name(opened);
-                said.push(Saying::Start(prefix, name, BTreeMap::new()));
+                tokens.push(XmlToken::Start(prefix, name, BTreeMap::new()));
             }
             RawEvent::Attribute(_, key, value) => {
                 let key = name(key);
-                if let Some(Saying::Start(.., attributes)) = said.last_mut()
+                if let Some(XmlToken::Start(.., attributes)) = tokens.last_mut()
                     && key != ("xmlns".to_owned(), "xml".to_owned())
                 {
                     attributes.insert(key, value);
                 }
             }
-            RawEvent::ElementFoot(_) => said.push(Saying::End),
-            RawEvent::Text(_, text) => hear_text(text, &mut said),
+            RawEvent::ElementFoot(_) => tokens.push(XmlToken::End),
+            RawEvent::Text(_, text) => push_text(text, &mut tokens),
             RawEvent::XmlDeclaration(..) | RawEvent::ElementHeadClose(_) => {}
         })
         .ok()?;
-    Some(said)
+    Some(tokens)
 }
 
-/// Where rxml 0.14 refuses or misunderstands what is right: carriage returns in attribute values that no line
-/// feed follows, and those in CDATA sections behind a bracket (XML 1.0 §2.11, §3.3.3).
+/// Whether rxml 0.14 rejects or misreads this valid XML.
+///
+/// It mishandles carriage returns in attribute values without a following line feed, and those after a bracket in
+/// CDATA sections (XML 1.0 §2.11, §3.3.3).
 pub(crate) fn is_wrong_about(element: &str) -> bool {
     let mut returns = element.split('\r').skip(1);
     returns.any(|after| !after.starts_with('\n') || element.contains("<![CDATA["))

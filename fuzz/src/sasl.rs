@@ -1,8 +1,8 @@
-//! SASL exchanges: nobody succeeds without the proof that his mechanism asks for, nor as somebody else, nor twice.
+//! SASL: no exchange succeeds without the proof that its mechanism requires, as another user, or twice.
 //!
-//! The first byte chooses the mechanism, the second the circumstances; the messages follow, with a byte 0xFF
-//! between them. Since no fuzzer guesses a proof, `%r` stands for the nonce that the server has sent, and `%p` for
-//! the proof of somebody who knows the password.
+//! The first byte selects the mechanism and the second the TLS state. The client's messages follow, separated by
+//! 0xFF. A fuzzer cannot guess a proof, so `%r` stands for the server's nonce and `%p` for the proof computed from
+//! the correct password.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -20,32 +20,32 @@ const USER: &str = "juliet";
 const PASSWORD: &str = "pencil";
 const SALT: [u8; 16] = [1; 16];
 
-/// An exchange, and what the client knows of it.
-struct Play {
+/// An exchange under test, and the client's view of it.
+struct SaslHarness {
     mechanism: Mechanism,
     context: Context,
     exchange: Exchange,
-    /// What the client has sent, and the server challenged it with.
+    /// The client's messages and the server's challenges so far.
     sent: Vec<Vec<u8>>,
     challenges: Vec<Vec<u8>>,
-    /// Who has logged in.
+    /// The authenticated account.
     account: Option<BareJid>,
 }
 
-/// Tries one exchange.
+/// Checks one exchange.
 pub fn check(bytes: &[u8]) {
     login(bytes);
 }
 
-/// Plays one exchange: who has logged in, if anybody.
+/// Runs one exchange, and returns the authenticated account, if any.
 pub fn login(bytes: &[u8]) -> Option<BareJid> {
-    let [mechanism, circumstances, messages @ ..] = bytes else {
+    let [mechanism, tls_flags, messages @ ..] = bytes else {
         return None;
     };
-    let context = context(*circumstances);
+    let context = context(*tls_flags);
     let offered = context.offer.mechanisms();
     let &mechanism = offered.get(usize::from(*mechanism) % offered.len().max(1))?;
-    let mut play = Play {
+    let mut harness = SaslHarness {
         mechanism,
         context,
         exchange: Exchange::new(mechanism, Entropy([9; 24])),
@@ -54,24 +54,24 @@ pub fn login(bytes: &[u8]) -> Option<BareJid> {
         account: None,
     };
     for message in messages.split(|&byte| byte == 0xFF).take(4) {
-        let message = play.filled_in(message);
-        let outcome = play.exchange.receive(&play.context, &message);
-        play.sent.push(message);
-        if play.is_over(outcome) {
-            let late = play.exchange.receive(&play.context, b"");
-            assert!(matches!(late, Outcome::Failure(_)), "a second end");
+        let message = harness.filled_in(message);
+        let outcome = harness.exchange.receive(&harness.context, &message);
+        harness.sent.push(message);
+        if harness.drive(outcome) {
+            let late = harness.exchange.receive(&harness.context, b"");
+            assert!(matches!(late, Outcome::Failure(_)), "finished twice");
             break;
         }
     }
-    play.account
+    harness.account
 }
 
-/// TLS or none; with a certificate of the client or without.
-fn context(circumstances: u8) -> Context {
+/// Builds the context that the byte selects: with or without TLS, and with or without a client certificate.
+fn context(tls_flags: u8) -> Context {
     let identities = [format!("{USER}@{HOST}"), format!("nurse@{HOST}")];
-    let known = usize::from(circumstances >> 1 & 3).min(2);
-    let tls = (circumstances & 1 == 1).then(|| TlsFacts {
-        exporter: (circumstances & 8 == 0).then_some([7; 32]),
+    let known = usize::from(tls_flags >> 1 & 3).min(2);
+    let tls = (tls_flags & 1 == 1).then(|| TlsFacts {
+        exporter: (tls_flags & 8 == 0).then_some([7; 32]),
         server_end_point: Some(vec![8; 32]),
         identities: identities
             .iter()
@@ -96,11 +96,11 @@ fn context(circumstances: u8) -> Context {
     }
 }
 
-// === impl Play ===
+// === impl SaslHarness ===
 
-impl Play {
-    /// Answers what the exchange asks for, from a store with one account; true at the end.
-    fn is_over(&mut self, outcome: Outcome) -> bool {
+impl SaslHarness {
+    /// Answers the exchange's requests from a store with one account. Returns true when the exchange has ended.
+    fn drive(&mut self, outcome: Outcome) -> bool {
         match outcome {
             Outcome::Challenge(challenge) => {
                 self.challenges.push(challenge);
@@ -122,13 +122,13 @@ impl Play {
                 let outcome = self
                     .exchange
                     .found(&self.context, FoundKeys { keys, hash, known });
-                self.is_over(outcome)
+                self.drive(outcome)
             }
             Outcome::Verify(check) => {
                 let outcome = self.exchange.verified(check.run());
-                self.is_over(outcome)
+                self.drive(outcome)
             }
-            // The first three belong to what is not offered here.
+            // The first three belong to mechanisms and tasks that are not offered here.
             Outcome::FindTokens(_)
             | Outcome::Task { .. }
             | Outcome::TaskData(_)
@@ -141,7 +141,7 @@ impl Play {
         }
     }
 
-    /// Whoever succeeds has shown who he is.
+    /// Checks that a successful client has proved its identity.
     fn check_success(&self, success: &Success) {
         assert_eq!(success.mechanism, self.mechanism);
         assert_eq!(success.account.domain(), HOST);
@@ -169,10 +169,10 @@ impl Play {
                 let text = String::from_utf8_lossy(last);
                 let password = text.rsplit('\0').next().unwrap_or_default();
                 let prepared = saslprep(password, StringUse::Query);
-                assert_eq!(prepared.ok().as_deref(), Some(PASSWORD), "another password");
+                assert_eq!(prepared.ok().as_deref(), Some(PASSWORD), "a wrong password");
                 let authzid = text.split('\0').next().unwrap_or_default();
                 let is_own = BareJid::parse(authzid).is_ok_and(|jid| jid == success.account);
-                assert!(authzid.is_empty() || is_own, "as somebody else");
+                assert!(authzid.is_empty() || is_own, "another user's authzid");
             }
             _ => assert_ne!(
                 success.account.local(),
@@ -182,7 +182,7 @@ impl Play {
         }
     }
 
-    /// The client's proof was for this channel, and for this exchange (RFC 5802 §5.1).
+    /// Checks that the client's proof is bound to this channel and this exchange (RFC 5802 §5.1).
     fn check_channel(&self, success: &Success, without_proof: &str) {
         let binding = success.channel_binding;
         assert_eq!(binding.is_some(), self.mechanism.is_plus());
@@ -199,7 +199,7 @@ impl Play {
         assert!(self.nonce().ends_with(&STANDARD.encode([9; 24])));
     }
 
-    /// A message with what a client computes put in its place.
+    /// Replaces the placeholders `%r` and `%p` in a message.
     fn filled_in(&self, message: &[u8]) -> Vec<u8> {
         let Ok(text) = std::str::from_utf8(message) else {
             return message.to_vec();
@@ -233,12 +233,12 @@ impl Play {
         nonce.trim_start_matches("r=").to_owned()
     }
 
-    /// `ClientProof` (RFC 5802 §3), made with no code of the server.
+    /// Computes `ClientProof` (RFC 5802 §3) without using the server's code.
     fn proof(&self, hash: ScramHash, without_proof: &str) -> String {
         let first = self.first();
         let bare = first.splitn(3, ',').nth(2).unwrap_or_default();
         let auth_message = [bare, &self.challenge(), without_proof].join(",");
-        // Hi() of one iteration is its first block.
+        // With one iteration, Hi() is just its first block.
         let salted = mac(
             hash,
             PASSWORD.as_bytes(),

@@ -1,12 +1,11 @@
-//! The boundary scanner: it finds the same frames and the same error however the bytes were cut, and holds back
-//! no more than its limits allow.
+//! Frame scanner: it finds the same frames and error however the input is split, and buffers within its limits.
 //!
-//! The first byte says how the rest is cut; an odd one chooses limits that are easily reached.
+//! The first byte sets the size of the pieces. An odd value selects limits that are easy to reach.
 
 use rookery_xml::{Frame, Limits, Scanner, XmlError};
 
 /// Limits within reach of a fuzzer.
-const NARROW: Limits = Limits {
+const SMALL_LIMITS: Limits = Limits {
     max_stanza_bytes: 160,
     max_depth: 4,
     max_attributes: 4,
@@ -14,16 +13,16 @@ const NARROW: Limits = Limits {
     max_name_bytes: 12,
 };
 
-/// What came out of a stream: each frame with its bytes, and the error that ended it.
-type Outcome = (Vec<(&'static str, Vec<u8>)>, Option<XmlError>);
+/// Each frame of a stream with its bytes, and the error that ended the stream.
+type ScanResult = (Vec<(&'static str, Vec<u8>)>, Option<XmlError>);
 
-/// Tries one stream.
+/// Checks one stream.
 pub fn check(bytes: &[u8]) {
     let Some((&cut, stream)) = bytes.split_first() else {
         return;
     };
     let limits = if cut % 2 == 1 {
-        NARROW
+        SMALL_LIMITS
     } else {
         Limits::default()
     };
@@ -35,8 +34,8 @@ pub fn check(bytes: &[u8]) {
     assert_eq!(whole, one_by_one, "single bytes make a difference");
 }
 
-/// Scans a stream that arrives in these pieces. White space between elements is left out: it is told as it comes.
-fn scan(limits: &Limits, pieces: &[&[u8]]) -> Outcome {
+/// Scans a stream in these pieces. Omits whitespace between elements, whose frames depend on the splits.
+fn scan(limits: &Limits, pieces: &[&[u8]]) -> ScanResult {
     let mut scanner = Scanner::new(limits);
     let mut buffer = Vec::new();
     let mut frames = Vec::new();
@@ -58,7 +57,7 @@ fn scan(limits: &Limits, pieces: &[&[u8]]) -> Outcome {
                 frames.push((kind, frame));
             }
         }
-        assert!(buffer.len() <= limits.max_stanza_bytes, "too much is held");
+        assert!(buffer.len() <= limits.max_stanza_bytes, "buffer too large");
     }
     (frames, None)
 }

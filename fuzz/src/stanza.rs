@@ -1,5 +1,6 @@
-//! XML and stanzas: what is accepted says the same after it was written, to our own readers and to another
-//! parser, and is written as most servers write; what is refused can be answered.
+//! XML and stanzas: accepted input keeps its meaning when serialised, for our parsers and for the reference parser.
+//!
+//! The output has the form that most servers write, and a rejected stanza gets a valid error reply.
 
 use bytes::Bytes;
 use rookery_stanza::stanza::ParseError;
@@ -8,12 +9,11 @@ use rookery_xml::{Element, Frame, Limits, Scanner, StreamNamespaces, read_top, w
 
 use crate::reference;
 
-/// The header of the stream that the bytes stand in.
+/// The header of the stream that contains the input.
 const HEADER: &[u8] = b"<stream:stream xmlns='jabber:client' \
     xmlns:stream='http://etherx.jabber.org/streams' xmlns:p='urn:p'>";
 
-/// No limits.
-const ANY: Limits = Limits {
+const NO_LIMITS: Limits = Limits {
     max_stanza_bytes: usize::MAX,
     max_depth: usize::MAX,
     max_attributes: usize::MAX,
@@ -21,7 +21,7 @@ const ANY: Limits = Limits {
     max_name_bytes: usize::MAX,
 };
 
-/// Tries one first-level element.
+/// Checks one first-level element.
 pub fn check(bytes: &[u8]) {
     check_stored(bytes);
     let namespaces = StreamNamespaces::with_default(ns::CLIENT)
@@ -45,7 +45,7 @@ pub fn check(bytes: &[u8]) {
     };
     check_frame(bytes);
     check_tree(bytes, &tree);
-    check_again(bytes, &namespaces);
+    check_normalised(bytes, &namespaces);
     match parsed {
         Ok(stanza) => check_stanza(&tree, &stanza),
         Err(ParseError::Stanza(fault)) => check_reply(fault.reply()),
@@ -53,17 +53,17 @@ pub fn check(bytes: &[u8]) {
     }
 }
 
-/// Whatever is in a store, what is read of it can be handed on.
+/// Checks that any stored bytes that parse as a stanza can be forwarded.
 fn check_stored(bytes: &[u8]) {
     if let Ok(stanza) = Stanza::parse_again(Bytes::copy_from_slice(bytes)) {
         let client = StreamNamespaces::with_default(ns::CLIENT);
         let written = bytes_of(&stanza);
-        let top = read_top(&written, &client, &ANY);
-        assert!(top.is_ok_and(|top| !top.is_unusual), "stored and handed on");
+        let top = read_top(&written, &client, &NO_LIMITS);
+        assert!(top.is_ok_and(|top| !top.is_unusual), "unfit to forward");
     }
 }
 
-/// The scanner has to find what the readers accept, and where it ends.
+/// Checks that the scanner frames an element that the parsers accept, with the right length.
 fn check_frame(bytes: &[u8]) {
     let mut stream = [HEADER, bytes, b"<z/>"].concat();
     let mut scanner = Scanner::new(&Limits::default());
@@ -72,17 +72,17 @@ fn check_frame(bytes: &[u8]) {
     stream.drain(..len);
     let len = bytes.len();
     let found = scanner.scan(&stream);
-    // The beginning of a stream inside of the stream is given back without its end.
+    // A nested stream header is returned without its end tag.
     if !matches!(found, Ok(Some(Frame::Header { .. }))) {
         assert_eq!(found, Ok(Some(Frame::Stanza { len })));
     }
 }
 
-/// An element says the same when it is written, to both parsers.
+/// Checks that an element keeps its meaning when serialised, for both parsers.
 fn check_tree(bytes: &[u8], tree: &Element) {
     let written = tree.to_bytes(ns::CLIENT);
     let again = read_again(&written);
-    assert_eq!(again.as_ref(), Some(tree), "it changed when it was written");
+    assert_eq!(again.as_ref(), Some(tree), "changed in a round trip");
     if reference::is_wrong_about(&String::from_utf8_lossy(bytes)) {
         return;
     }
@@ -91,29 +91,29 @@ fn check_tree(bytes: &[u8], tree: &Element) {
     assert_eq!(
         theirs,
         reference::read(&written),
-        "rxml understands another thing"
+        "rxml reads the output differently"
     );
 }
 
-/// What is written again has the same canonical form, and need not be written a third time.
-fn check_again(bytes: &[u8], namespaces: &StreamNamespaces) {
-    let again = |bytes: &[u8]| write_plainly(bytes, namespaces, &ANY).unwrap_or_default();
+/// Checks that normalising an element keeps its canonical form and is idempotent.
+fn check_normalised(bytes: &[u8], namespaces: &StreamNamespaces) {
+    let again = |bytes: &[u8]| write_plainly(bytes, namespaces, &NO_LIMITS).unwrap_or_default();
     let written = again(bytes);
     assert_eq!(again(&written), written);
-    let top = read_top(&written, namespaces, &ANY);
+    let top = read_top(&written, namespaces, &NO_LIMITS);
     assert!(top.is_ok_and(|top| !top.is_unusual), "still unusual");
     if !reference::is_wrong_about(&String::from_utf8_lossy(bytes)) {
         let theirs = reference::canonical(bytes);
         assert!(theirs.is_some(), "rxml refuses what we accept");
-        assert_eq!(theirs, reference::canonical(&written), "another meaning");
+        assert_eq!(theirs, reference::canonical(&written), "meaning changed");
     }
 }
 
-/// A stanza that is handed on is the stanza that came.
+/// Checks that a forwarded stanza equals the received one.
 fn check_stanza(tree: &Element, stanza: &Stanza) {
     let written = bytes_of(stanza);
     let again = Stanza::parse_again(written.clone());
-    assert!(again.is_ok(), "what we wrote we refuse");
+    assert!(again.is_ok(), "our own output does not parse");
     let Ok(again) = again else { return };
     assert_eq!(again.kind, stanza.kind);
     assert_eq!(again.from, stanza.from);
@@ -123,15 +123,15 @@ fn check_stanza(tree: &Element, stanza: &Stanza) {
     assert_eq!(again.payload(), stanza.payload());
     assert_eq!(bytes_of(&again), written);
     let client = StreamNamespaces::with_default(ns::CLIENT);
-    let top = read_top(&written, &client, &ANY);
-    assert!(top.is_ok_and(|top| !top.is_unusual), "handed on as it came");
+    let top = read_top(&written, &client, &NO_LIMITS);
+    assert!(top.is_ok_and(|top| !top.is_unusual), "not normalised");
     let read = read_again(&written);
     assert!(
         read.as_ref()
             .is_some_and(|read| read.children().eq(tree.children())
                 && read.text() == tree.text()
-                && others(read) == others(tree)),
-        "another payload: {read:?}"
+                && other_attributes(read) == other_attributes(tree)),
+        "the payload changed: {read:?}"
     );
     if !reference::is_wrong_about(&String::from_utf8_lossy(&written)) {
         assert!(
@@ -143,33 +143,33 @@ fn check_stanza(tree: &Element, stanza: &Stanza) {
         let child = stanza.child(name.name(), name.namespace());
         assert!(
             matches!(child, Ok(Some(_))),
-            "a child that is named is not there"
+            "a listed child cannot be found"
         );
     }
     check_reply(stanza.error_reply(&StanzaError::new(Condition::ServiceUnavailable)));
 }
 
 /// The attributes that routing does not rewrite.
-fn others(element: &Element) -> Vec<(&str, &str, &str)> {
+fn other_attributes(element: &Element) -> Vec<(&str, &str, &str)> {
     let routed = |name: &str, namespace: &str| {
         (namespace.is_empty() && ["to", "from", "id", "type"].contains(&name))
             || (namespace == ns::XML && name == "lang")
     };
-    let mut others: Vec<_> = element
+    let mut other_attributes: Vec<_> = element
         .attributes()
         .filter(|(name, namespace, _)| !routed(name, namespace))
         .collect();
-    others.sort_unstable();
-    others
+    other_attributes.sort_unstable();
+    other_attributes
 }
 
-/// An answer can be read by whoever gets it.
+/// Checks that an error reply can be parsed.
 fn check_reply(reply: Option<Stanza>) {
     if let Some(reply) = reply {
         assert!(reply.is_error());
         assert!(
             Stanza::parse_again(bytes_of(&reply)).is_ok(),
-            "a bad answer"
+            "the error reply does not parse"
         );
     }
 }
@@ -180,8 +180,8 @@ fn bytes_of(stanza: &Stanza) -> Bytes {
     out.into()
 }
 
-/// Reads what was written, where nothing but the default namespace comes from outside. It may have become
-/// larger, and have more declarations, than what came from a client may.
+/// Parses our output with only the default namespace inherited. No limits apply, because the output may be larger
+/// and have more declarations than a client may send.
 fn read_again(written: &[u8]) -> Option<Element> {
-    Element::parse(written, &StreamNamespaces::with_default(ns::CLIENT), &ANY).ok()
+    Element::parse(written, &StreamNamespaces::with_default(ns::CLIENT), &NO_LIMITS).ok()
 }

@@ -1,9 +1,14 @@
-//! Stream management (XEP-0198): whatever a client says, counts are true, and a stream that is resumed has every
-//! stanza once and in order.
+//! Stream management (XEP-0198): counts are correct for any input, and resumption delivers each stanza once, in order.
 //!
-//! Each line is something that happens: an element of the client; `>`, and a stanza is sent to it; `<`, and one of
-//! its own comes; `*`, and the oldest of those is settled; `+`, and the last one is; `!`, and the connection is lost.
-//! Whatever resumes the stream has its id.
+//! Each line of the input is an element from the client, or one of these events:
+//!
+//! * `>`: the server sends a stanza
+//! * `<`: the server receives a stanza
+//! * `*`: the oldest unsettled stanza is settled
+//! * `+`: the newest unsettled stanza is settled
+//! * `!`: the connection is lost
+//!
+//! Every `<resume/>` is treated as having the right id.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,47 +21,47 @@ use rookery_stanza::{MessageType, Stanza};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-/// The most lines that are played.
-const LINES: usize = 400;
+/// Input lines beyond this number are ignored.
+const MAX_LINES: usize = 400;
 
-/// A stream, and what has to be true of it.
-struct Play {
+/// The stream management state under test, and a model of its counters.
+struct SmHarness {
     management: StreamManagement,
     now: Instant,
-    /// The stanzas that were sent since it was enabled, and how many of them the client has, as it says.
+    /// Numbers of stanzas sent since `<enable/>`, and of those that the client has acknowledged.
     sent: u64,
     confirmed: u64,
-    /// The stanzas of the client since then, and which of them are not settled.
+    /// Number of stanzas received since `<enable/>`, and which of them are unsettled.
     received: u64,
     unsettled: BTreeSet<u64>,
-    /// What the client was told last.
-    told: u32,
+    /// The last `h` value sent to the client.
+    last_reported: u32,
 }
 
-/// Plays one stream.
+/// Checks one stream.
 pub fn check(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else {
         return;
     };
-    let mut play = Play {
+    let mut harness = SmHarness {
         management: StreamManagement::new(limits()),
         now: Instant::now(),
         sent: 0,
         confirmed: 0,
         received: 0,
         unsettled: BTreeSet::new(),
-        told: 0,
+        last_reported: 0,
     };
-    for line in text.lines().take(LINES) {
-        if !play.goes_on_after(line) {
+    for line in text.lines().take(MAX_LINES) {
+        if !harness.step(line) {
             break;
         }
-        play.assert_true();
+        harness.assert_invariants();
     }
-    let left = play.management.into_unacknowledged();
+    let left = harness.management.into_unacknowledged();
     assert!(
-        left.iter().map(number).eq(play.confirmed + 1..=play.sent),
-        "another way is found for what the client does not have, and nothing else"
+        left.iter().map(number).eq(harness.confirmed + 1..=harness.sent),
+        "exactly the unacknowledged stanzas must be returned for rerouting"
     );
 }
 
@@ -81,11 +86,11 @@ fn number_of(delivery: &Delivery) -> u64 {
     number.unwrap_or_default()
 }
 
-// === impl Play ===
+// === impl SmHarness ===
 
-impl Play {
-    /// False when the stream has ended.
-    fn goes_on_after(&mut self, line: &str) -> bool {
+impl SmHarness {
+    /// Applies one line of input. Returns false if the stream has ended.
+    fn step(&mut self, line: &str) -> bool {
         self.now += Duration::from_secs(1);
         match line {
             ">" => self.send(),
@@ -98,7 +103,7 @@ impl Play {
             "*" => self.settle(self.unsettled.first().copied()),
             "+" => self.settle(self.unsettled.last().copied()),
             "!" => drop(self.management.detach(1)),
-            _ => return self.hear(line),
+            _ => return self.handle_element(line),
         }
         true
     }
@@ -119,11 +124,11 @@ impl Play {
         let Some(number) = number else { return };
         self.unsettled.remove(&number);
         if let Some(reply) = self.management.settled(number) {
-            self.told(&reply);
+            self.check_reply(&reply);
         }
     }
 
-    fn hear(&mut self, line: &str) -> bool {
+    fn handle_element(&mut self, line: &str) -> bool {
         let Ok(element) = Element::parse_str(line) else {
             return true;
         };
@@ -147,7 +152,7 @@ impl Play {
         };
         effects.into_iter().all(|effect| match effect {
             Effect::Reply(reply) => {
-                self.told(&reply);
+                self.check_reply(&reply);
                 true
             }
             Effect::Confirmed(stanzas) => {
@@ -168,10 +173,10 @@ impl Play {
                         .iter()
                         .map(number_of)
                         .eq(self.confirmed + 1..=self.sent),
-                    "what the client does not have is sent again"
+                    "exactly the unacknowledged stanzas must be resent"
                 );
-                self.told(&resumed.reply);
-                assert!(self.unsettled.is_empty(), "it would come a second time");
+                self.check_reply(&resumed.reply);
+                assert!(self.unsettled.is_empty(), "resumed with unsettled stanzas");
                 true
             }
             Err(ResumeError::TooHigh(_)) => {
@@ -189,7 +194,7 @@ impl Play {
         }
     }
 
-    /// The client has these: the next ones, in order.
+    /// Checks that the confirmed stanzas are the next ones, in order.
     fn confirm(&mut self, stanzas: &[Unacknowledged]) {
         for stanza in stanzas {
             self.confirmed += 1;
@@ -197,25 +202,25 @@ impl Play {
         }
     }
 
-    /// What the client is told reads back as an element, and counts what is settled and nothing behind it.
-    fn told(&mut self, reply: &Reply) {
+    /// Checks that a reply parses, and that its `h` counts only the stanzas before the first unsettled one.
+    fn check_reply(&mut self, reply: &Reply) {
         let written = reply.to_element().to_bytes("");
         let read = std::str::from_utf8(&written).ok();
         assert!(read.is_some_and(|text| Element::parse_str(text).is_ok()));
         if let Reply::Answer(handled) | Reply::Resumed { handled, .. } = reply {
             assert_eq!(u64::from(*handled), self.counted(), "{:?}", self.unsettled);
-            assert!(*handled >= self.told, "a count goes back");
-            self.told = *handled;
+            assert!(*handled >= self.last_reported, "the count decreased");
+            self.last_reported = *handled;
         }
     }
 
-    /// How many stanzas of the client are settled without a gap: those before the first that is not.
+    /// Number of the client's stanzas before the first unsettled one.
     fn counted(&self) -> u64 {
         let first = self.unsettled.first();
         first.map_or(self.received, |first| first - 1)
     }
 
-    fn assert_true(&self) {
+    fn assert_invariants(&self) {
         let waiting = self.management.unacknowledged().map(number);
         assert!(waiting.eq(self.confirmed + 1..=self.sent));
         let (stanzas, bytes) = self.management.waiting();

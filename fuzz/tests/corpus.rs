@@ -1,4 +1,4 @@
-//! The corpora hold: what was thought of, what was found, and every beginning of it.
+//! Runs each target on its corpus of seeds and past findings, and on their prefixes.
 #![cfg(test)]
 
 use std::path::PathBuf;
@@ -10,8 +10,8 @@ use rookery_fuzz::{
 };
 use rookery_stanza::BareJid;
 
-/// Most beginnings of one seed that are tried: a connection may break anywhere, but a test shall end.
-const BEGINNINGS: usize = 64;
+/// Limit on the prefixes tried for each seed. A connection may break anywhere, but trying all would take too long.
+const MAX_PREFIXES: usize = 64;
 
 fn folder(target: &str) -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "corpus", target]
@@ -19,8 +19,8 @@ fn folder(target: &str) -> PathBuf {
         .collect()
 }
 
-/// Tries the corpus of a target.
-fn holds(target: &str, check: fn(&[u8])) {
+/// Runs `check` on the corpus of a target.
+fn check_corpus(target: &str, check: fn(&[u8])) {
     let mut seeds: Vec<_> = fs::read_dir(folder(target))
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -29,8 +29,8 @@ fn holds(target: &str, check: fn(&[u8])) {
     assert!(!seeds.is_empty(), "{target} has no seeds");
     for seed in seeds {
         let bytes = fs::read(&seed).unwrap();
-        let beginnings = (0..bytes.len()).step_by(bytes.len() / BEGINNINGS + 1);
-        for end in beginnings.chain([bytes.len()]) {
+        let prefixes = (0..bytes.len()).step_by(bytes.len() / MAX_PREFIXES + 1);
+        for end in prefixes.chain([bytes.len()]) {
             let tried = panic::catch_unwind(|| check(&bytes[..end]));
             assert!(tried.is_ok(), "the first {end} bytes of {}", seed.display());
         }
@@ -39,25 +39,25 @@ fn holds(target: &str, check: fn(&[u8])) {
 
 #[test]
 fn scanner_finds_the_same_frames_however_bytes_are_cut() {
-    holds("scanner", scanner::check);
+    check_corpus("scanner", scanner::check);
 }
 
 #[test]
 fn stanzas_that_are_accepted_say_the_same_when_written() {
-    holds("stanza", stanza::check);
+    check_corpus("stanza", stanza::check);
 }
 
 #[test]
 fn addresses_that_are_accepted_read_back_as_themselves() {
-    holds("jid", jid::check);
+    check_corpus("jid", jid::check);
 }
 
 #[test]
 fn nobody_logs_in_without_a_proof() {
-    holds("sasl", sasl::check);
+    check_corpus("sasl", sasl::check);
 }
 
-/// What never succeeds shows nothing.
+/// Guards against a vacuous target: the seeds with valid proofs must succeed.
 #[test]
 fn whoever_has_a_proof_logs_in() {
     for seed in [
@@ -80,30 +80,30 @@ fn whoever_has_a_proof_logs_in() {
 
 #[test]
 fn streams_that_are_resumed_have_every_stanza_once_and_in_order() {
-    holds("stream_management", stream_management::check);
+    check_corpus("stream_management", stream_management::check);
 }
 
 #[test]
 fn streams_never_do_anything_out_of_order() {
-    holds("negotiation", negotiation::check);
+    check_corpus("negotiation", negotiation::check);
 }
 
 #[test]
 fn configurations_read_back_or_say_where_they_are_wrong() {
-    holds("configuration", configuration::check);
+    check_corpus("configuration", configuration::check);
 }
 
 #[test]
 fn records_read_back_or_are_corrupt() {
-    holds("records", records::check);
+    check_corpus("records", records::check);
 }
 
 #[test]
 fn data_forms_that_are_accepted_say_the_same_when_written() {
-    holds("data_form", data_form::check);
+    check_corpus("data_form", data_form::check);
 }
 
 #[test]
 fn proxy_headers_say_the_same_however_they_are_cut() {
-    holds("proxy_header", proxy_header::check);
+    check_corpus("proxy_header", proxy_header::check);
 }

@@ -1,7 +1,7 @@
-//! The target that libFuzzer is not let loose on in `make test`: its corpus, changed at random.
+//! Random mutations of the corpus of `configuration`, the target that `make test` does not run under libFuzzer.
 //!
-//! Without coverage to guide it, this finds less in a second than `fuzz/run 60 configuration` does; it costs no build
-//! of the whole server with instrumentation. The same tries are made each time.
+//! Without coverage guidance this finds less per second than `fuzz/run 60 configuration`, but it needs no instrumented
+//! build of the whole server. The inputs are the same in every run.
 #![cfg(test)]
 
 use std::path::{Path, PathBuf};
@@ -9,39 +9,39 @@ use std::{fs, panic};
 
 use rookery_fuzz::configuration;
 
-/// How many files are tried: as many as libFuzzer tries in five seconds.
-const TRIES: u32 = 600;
-/// How many changes are made to one at most.
-const CHANGES: usize = 4;
+/// Number of inputs: as many as libFuzzer tries in five seconds.
+const INPUTS: u32 = 600;
+/// Limit on the mutations applied to one input.
+const MAX_MUTATIONS: usize = 4;
 
-/// Numbers that look random, and are the same each time (xorshift).
-struct Dice(u64);
+/// Deterministic random number generator (xorshift).
+struct Xorshift(u64);
 
-/// What changes are made of.
-struct Material {
+/// Builds inputs from a target's seeds and dictionary words.
+struct Mutator {
     seeds: Vec<Vec<u8>>,
     words: Vec<Vec<u8>>,
 }
 
-// === impl Dice ===
+// === impl Xorshift ===
 
-impl Dice {
-    fn roll(&mut self, below: usize) -> usize {
+impl Xorshift {
+    fn below(&mut self, end: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
         self.0 ^= self.0 << 17;
-        usize::try_from(self.0 % u64::try_from(below.max(1)).unwrap()).unwrap()
+        usize::try_from(self.0 % u64::try_from(end.max(1)).unwrap()).unwrap()
     }
 
     fn choose<'a>(&mut self, list: &'a [Vec<u8>]) -> &'a [u8] {
-        &list[self.roll(list.len())]
+        &list[self.below(list.len())]
     }
 }
 
-// === impl Material ===
+// === impl Mutator ===
 
-impl Material {
-    /// The corpus and the dictionary of a target.
+impl Mutator {
+    /// Loads the corpus and the dictionary of a target.
     fn of(target: &str) -> Self {
         let here = Path::new(env!("CARGO_MANIFEST_DIR"));
         let mut files: Vec<PathBuf> = fs::read_dir(here.join("corpus").join(target))
@@ -62,40 +62,40 @@ impl Material {
         }
     }
 
-    /// A seed with some changes.
-    fn mutant(&self, dice: &mut Dice) -> Vec<u8> {
-        let mut bytes = dice.choose(&self.seeds).to_vec();
-        for _ in 0..=dice.roll(CHANGES) {
-            let start = dice.roll(bytes.len() + 1);
-            let end = (start + dice.roll(16)).min(bytes.len());
-            let piece = match dice.roll(6) {
+    /// Returns a random seed with random mutations.
+    fn mutated(&self, rng: &mut Xorshift) -> Vec<u8> {
+        let mut bytes = rng.choose(&self.seeds).to_vec();
+        for _ in 0..=rng.below(MAX_MUTATIONS) {
+            let start = rng.below(bytes.len() + 1);
+            let end = (start + rng.below(16)).min(bytes.len());
+            let piece = match rng.below(6) {
                 0 => Vec::new(),
-                1 => vec![u8::try_from(dice.roll(256)).unwrap()],
+                1 => vec![u8::try_from(rng.below(256)).unwrap()],
                 2 => bytes[start..end].repeat(2),
-                3 => self.line(dice),
-                _ => dice.choose(&self.words).to_vec(),
+                3 => self.line(rng),
+                _ => rng.choose(&self.words).to_vec(),
             };
             bytes.splice(start..end, piece);
         }
         bytes
     }
 
-    /// A line of another seed.
-    fn line(&self, dice: &mut Dice) -> Vec<u8> {
-        let other = dice.choose(&self.seeds);
+    /// Returns a random line of a random seed.
+    fn line(&self, rng: &mut Xorshift) -> Vec<u8> {
+        let other = rng.choose(&self.seeds);
         let lines: Vec<_> = other.split(|&byte| byte == b'\n').collect();
-        let line = lines[dice.roll(lines.len())];
+        let line = lines[rng.below(lines.len())];
         [b"\n", line, b"\n"].concat()
     }
 }
 
 #[test]
 fn configurations_that_somebody_mistyped_read_back_or_say_where_they_are_wrong() {
-    let material = Material::of("configuration");
-    let mut dice = Dice(0x9E37_79B9_7F4A_7C15);
-    for _ in 0..TRIES {
-        let mutant = material.mutant(&mut dice);
-        let tried = panic::catch_unwind(|| configuration::check(&mutant));
-        assert!(tried.is_ok(), "{}", String::from_utf8_lossy(&mutant));
+    let mutator = Mutator::of("configuration");
+    let mut rng = Xorshift(0x9E37_79B9_7F4A_7C15);
+    for _ in 0..INPUTS {
+        let mutated = mutator.mutated(&mut rng);
+        let tried = panic::catch_unwind(|| configuration::check(&mutated));
+        assert!(tried.is_ok(), "{}", String::from_utf8_lossy(&mutated));
     }
 }
