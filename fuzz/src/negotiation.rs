@@ -69,7 +69,11 @@ pub fn check(bytes: &[u8]) {
     let has_starttls = harness.offers_starttls();
     let in_pieces = harness.run(input);
     if !has_starttls {
-        let whole: Vec<u8> = input.iter().copied().filter(|&byte| byte != SPLIT).collect();
+        let whole: Vec<u8> = input
+            .iter()
+            .copied()
+            .filter(|&byte| byte != SPLIT)
+            .collect();
         let at_once = NegotiationHarness::new(security, now).run(&whole);
         assert_eq!(in_pieces, at_once, "the result depends on the splits");
     }

@@ -183,5 +183,10 @@ fn bytes_of(stanza: &Stanza) -> Bytes {
 /// Parses our output with only the default namespace inherited. No limits apply, because the output may be larger
 /// and have more declarations than a client may send.
 fn read_again(written: &[u8]) -> Option<Element> {
-    Element::parse(written, &StreamNamespaces::with_default(ns::CLIENT), &NO_LIMITS).ok()
+    Element::parse(
+        written,
+        &StreamNamespaces::with_default(ns::CLIENT),
+        &NO_LIMITS,
+    )
+    .ok()
 }

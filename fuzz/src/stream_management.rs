@@ -60,7 +60,9 @@ pub fn check(bytes: &[u8]) {
     }
     let left = harness.management.into_unacknowledged();
     assert!(
-        left.iter().map(number).eq(harness.confirmed + 1..=harness.sent),
+        left.iter()
+            .map(number)
+            .eq(harness.confirmed + 1..=harness.sent),
         "exactly the unacknowledged stanzas must be returned for rerouting"
     );
 }

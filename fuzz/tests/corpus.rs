@@ -38,28 +38,28 @@ fn check_corpus(target: &str, check: fn(&[u8])) {
 }
 
 #[test]
-fn scanner_finds_the_same_frames_however_bytes_are_cut() {
+fn scanner_finds_the_same_frames_however_input_is_split() {
     check_corpus("scanner", scanner::check);
 }
 
 #[test]
-fn stanzas_that_are_accepted_say_the_same_when_written() {
+fn accepted_stanzas_survive_a_round_trip() {
     check_corpus("stanza", stanza::check);
 }
 
 #[test]
-fn addresses_that_are_accepted_read_back_as_themselves() {
+fn accepted_jids_survive_a_round_trip() {
     check_corpus("jid", jid::check);
 }
 
 #[test]
-fn nobody_logs_in_without_a_proof() {
+fn sasl_never_succeeds_without_a_valid_proof() {
     check_corpus("sasl", sasl::check);
 }
 
 /// Guards against a vacuous target: the seeds with valid proofs must succeed.
 #[test]
-fn whoever_has_a_proof_logs_in() {
+fn sasl_succeeds_with_a_valid_proof() {
     for seed in [
         "scram_sha_1_clear",
         "scram_sha_256_plus",
@@ -84,26 +84,26 @@ fn streams_that_are_resumed_have_every_stanza_once_and_in_order() {
 }
 
 #[test]
-fn streams_never_do_anything_out_of_order() {
+fn negotiation_steps_never_happen_out_of_order() {
     check_corpus("negotiation", negotiation::check);
 }
 
 #[test]
-fn configurations_read_back_or_say_where_they_are_wrong() {
+fn configurations_round_trip_or_report_the_error_location() {
     check_corpus("configuration", configuration::check);
 }
 
 #[test]
-fn records_read_back_or_are_corrupt() {
+fn records_round_trip_or_are_reported_as_corrupt() {
     check_corpus("records", records::check);
 }
 
 #[test]
-fn data_forms_that_are_accepted_say_the_same_when_written() {
+fn accepted_data_forms_survive_a_round_trip() {
     check_corpus("data_form", data_form::check);
 }
 
 #[test]
-fn proxy_headers_say_the_same_however_they_are_cut() {
+fn proxy_headers_parse_the_same_however_input_is_split() {
     check_corpus("proxy_header", proxy_header::check);
 }

@@ -90,7 +90,7 @@ impl Mutator {
 }
 
 #[test]
-fn configurations_that_somebody_mistyped_read_back_or_say_where_they_are_wrong() {
+fn mutated_configurations_round_trip_or_report_the_error_location() {
     let mutator = Mutator::of("configuration");
     let mut rng = Xorshift(0x9E37_79B9_7F4A_7C15);
     for _ in 0..INPUTS {

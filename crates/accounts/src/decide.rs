@@ -40,7 +40,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_of_rfc6120_s10_4_and_s10_5_are_told_apart() {
+    fn destinations_are_classified_by_rfc6120_s10_4_and_s10_5() {
         let hosts = hosts();
         let decided = |jid: &str| decide(&Jid::parse(jid).unwrap(), &hosts);
         assert!(matches!(

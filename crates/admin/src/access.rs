@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_known_by_its_hash() {
+    fn a_token_is_looked_up_by_its_hash() {
         let (secret, hash) = new_token().unwrap();
         let tokens = Tokens::new(&[token("monitoring", Role::Read, hash)]).unwrap();
         let found = tokens.find(&secret, None).unwrap();
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_guessed_is_no_token() {
+    fn a_guessable_token_is_rejected() {
         let tokens = Tokens::new(&[token(
             "careless",
             Role::Admin,
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn who_only_reads_changes_nothing_and_sees_no_accounts() {
+    fn the_read_role_has_no_write_or_account_operations() {
         for method in Method::VALUES
             .iter()
             .filter(|method| method.role() == Role::Read)

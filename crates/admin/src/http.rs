@@ -99,7 +99,7 @@ mod tests {
     use crate::request::{NewUser, Secret};
 
     #[test]
-    fn a_request_is_the_same_at_the_other_end() {
+    fn requests_round_trip_through_the_http_encoding() {
         let user = NewUser {
             jid: "juliet@example.com".to_owned(),
             password: Secret("r0m30".to_owned()),

@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn default_decides_about_whoever_is_in_no_list_s2_1_1() {
+    fn the_default_policy_applies_to_unlisted_jids_s2_1_1() {
         let contact = jid("romeo@montague.lit/orchard");
         for (default, in_roster, expected) in [
             (Policy::Always, false, true),
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_decide_before_the_default_s2_1_2() {
+    fn the_lists_override_the_default_policy_s2_1_2() {
         let contact = jid("romeo@montague.lit/orchard");
         let not_asked = || panic!("the lists decide");
         let always = preferences(Policy::Never, &["romeo@montague.lit"], &[]);
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listed_resource_means_only_itself_s2_3_1() {
+    fn a_listed_full_jid_matches_only_that_resource_s2_3_1() {
         let never = preferences(Policy::Always, &[], &["romeo@montague.lit/orchard"]);
         assert!(!archives(
             &never,

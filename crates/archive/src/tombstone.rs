@@ -96,7 +96,7 @@ mod tests {
         "from='romeo@montague.example/phone' to='lord@capulet.example/hall' type='chat'";
 
     #[test]
-    fn nothing_of_the_message_is_left_s4() {
+    fn a_tombstone_keeps_none_of_the_content_s4() {
         let retraction = retraction(SAME, "wrong-recipient-1");
         let tombstone = tombstone(&stanza(ORIGINAL), &retraction, 1_569_020_972_000).unwrap();
         let mut written = Vec::new();
@@ -114,13 +114,13 @@ mod tests {
     }
 
     #[test]
-    fn a_retraction_is_kept_s5() {
+    fn a_retraction_cannot_be_retracted_s5() {
         let first = retraction(SAME, "wrong-recipient-1");
         assert!(tombstone(&first, &retraction(SAME, "retract-message-1"), 0).is_none());
     }
 
     #[test]
-    fn only_the_sender_takes_back_and_only_what_he_names_s5() {
+    fn only_the_sender_can_retract_and_only_the_named_message_s5() {
         let original = stanza(ORIGINAL);
         let with_id = "wrong-recipient-1";
         for (addresses, id) in [
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn corrections_are_taken_back_with_what_they_correct() {
+    fn corrections_are_retracted_with_their_original() {
         let replace =
             "<replace xmlns='urn:xmpp:message-correct:0' id='wrong-recipient-1'/></message>";
         let correction = ORIGINAL

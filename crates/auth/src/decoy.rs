@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_decoy_looks_like_an_account_and_always_the_same() {
+    fn decoy_salts_are_realistic_and_deterministic() {
         let decoys = Decoys::new([1; 32], 10_000);
         let salt = |name: &str, hash| {
             decoys

@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_name_in_the_certificate_is_meant() {
+    fn only_jid_in_the_certificate_is_the_default_identity() {
         let tls = named(&["juliet@example.com", "juliet@example.net"]);
         let juliet = account(b"", "example.com", &tls).unwrap();
         assert_eq!(juliet.as_str(), "juliet@example.com");
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn of_several_names_one_has_to_be_given() {
+    fn certificate_with_several_jids_requires_an_authzid() {
         let tls = named(&["juliet@example.com", "nurse@example.com"]);
         assert_eq!(
             account(b"", "example.com", &tls),
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_outside_of_the_certificate_is_refused() {
+    fn authzid_that_is_not_in_the_certificate_is_rejected() {
         let tls = named(&["juliet@example.com"]);
         for authzid in [
             "romeo@example.com",

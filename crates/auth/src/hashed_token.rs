@@ -113,7 +113,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn who_has_the_token_is_told_by_who_has_it_too() {
+    fn client_and_server_both_prove_that_they_have_the_token() {
         let initial = initiate("juliet", "token", b"channel");
         let message = Message::parse(&initial, b"channel").unwrap();
         assert_eq!(message.authcid, "juliet");
@@ -124,7 +124,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_proof_is_good_for_its_channel_only() {
+    fn proof_is_valid_only_for_its_channel_binding() {
         let initial = initiate("juliet", "token", b"channel");
         let elsewhere = Message::parse(&initial, b"another").unwrap();
         assert!(!elsewhere.proof.is_of(&secret("token")));

@@ -90,7 +90,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn more_than_may_wait_is_refused_by_name() {
+    async fn full_hashing_queue_returns_busy() {
         let scope = TaskScope::new("test", Handle::current(), 1);
         let gauge = Registry::new().gauge("login_queue", "test");
         let hashing = Hashing::new(&scope, 1, 1, gauge.clone());

@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_no_localpart_is_nobody() {
+    fn invalid_localpart_matches_no_account() {
         for name in ["", "a b", "a@b", "a/b", "\u{7}", &"x".repeat(2000)] {
             assert_eq!(Claim::user(name, "example.com").account(), None, "{name:?}");
         }

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_those_of_rfc_4422_s3_1_and_read_back() {
+    fn mechanism_names_follow_rfc_4422_s3_1_and_round_trip() {
         for mechanism in Mechanism::ALL {
             let name = mechanism.name();
             assert!(name.len() <= 20, "{name}");

@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_mechanism_has_its_place() {
+    fn mechanism_label_indices_match_their_positions() {
         for (index, label) in MechanismLabel::VALUES.iter().enumerate() {
             assert_eq!(label.index(), index);
         }

@@ -262,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_decides_on_plain_and_anonymous() {
+    fn host_configuration_controls_plain_and_anonymous() {
         let policy = HostConfig {
             plain: false,
             anonymous: true,
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn tokens_are_taken_inside_tls_with_the_channel_bindings_that_there_are_xep_0484() {
+    fn token_mechanisms_need_tls_and_match_the_available_channel_bindings_xep_0484() {
         let tokens = |protection: Option<&Protection>, fast| {
             let policy = HostConfig {
                 fast,

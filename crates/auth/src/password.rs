@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn prepared_forms_of_one_password_are_one_password() {
+    fn passwords_with_the_same_saslprep_form_match() {
         let credentials = derive("I\u{AD}X", 4096, &SALTS).unwrap();
         let other = prepare("\u{2168}", StringUse::Query).unwrap();
         assert!(verify(&other, ScramHash::Sha256, &credentials.sha256));

@@ -53,14 +53,14 @@ mod tests {
         6dlGYMOdZcOPutkcNY8U2g7vK9Y=:D+CSWLOshSulAsxiupA+qs2/fTE=";
 
     #[test]
-    fn keys_of_another_server_are_those_of_its_password() {
+    fn imported_scram_keys_verify_their_password() {
         let credentials = read(PENCIL).unwrap().unwrap();
         assert!(verify("pencil", ScramHash::Sha1, &credentials.sha1));
         assert!(credentials.sha256.is_missing() && credentials.sha512.is_missing());
     }
 
     #[test]
-    fn other_texts_are_passwords_and_half_keys_are_nothing() {
+    fn other_text_is_a_password_and_malformed_keys_are_rejected() {
         for password in ["pencil", "SCRAM-SHA-1", "a$b", "$SCRAM-SHA-1$"] {
             assert_eq!(read(password), None, "{password}");
         }

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_client_makes_of_its_password_becomes_keys_s_scram_upgrade_tasks() {
+    fn salted_password_from_the_client_becomes_scram_keys_s_scram_upgrade_tasks() {
         for hash in HASHES {
             let task = Upgrade::new(hash, [7; SALT], 4096);
             let asked = task.ask();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn malformed_task_data_is_rejected() {
         let task = Upgrade::new(ScramHash::Sha256, [7; SALT], 4096);
         let refused = |answer: Option<&Element>| task.finish(answer).unwrap_err();
         assert_eq!(refused(None), SaslCondition::MalformedRequest);

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_takes_its_place_when_it_is_whole() {
+    fn a_new_file_replaces_the_old_one_only_when_complete() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup");
         fs::write(&path, "earlier").unwrap();
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_a_file_that_is_not_kept() {
+    fn an_abandoned_file_is_deleted() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("backup");
         fs::write(

@@ -134,7 +134,7 @@ pub(crate) fn verified(bytes: &[u8]) -> Result<Summary, BackupError> {
 }
 
 #[tokio::test]
-async fn what_was_written_is_put_back() {
+async fn a_backup_restores_all_accounts_and_messages() {
     let server = server().await;
     let (bytes, summary) = written(server.source()).await.unwrap();
     let total = summary.total();
@@ -157,7 +157,7 @@ async fn what_was_written_is_put_back() {
 }
 
 #[tokio::test]
-async fn one_account_or_host_is_put_back_beside_others_that_stay() {
+async fn a_partial_restore_leaves_existing_accounts_unchanged() {
     let (server, other) = (server().await, MemoryBackend::default());
     let (bytes, _) = written(server.source()).await.unwrap();
     other.add(NAMES[0], 9).await;
@@ -259,27 +259,27 @@ async fn read_while(event: ExportEvent) -> (MemoryBackend, Summary, MemoryBacken
 }
 
 #[tokio::test]
-async fn an_account_that_gets_one_message_after_the_other_has_an_end() {
+async fn a_backup_finishes_while_an_account_keeps_receiving_messages() {
     let (_, summary, _) = read_while(ExportEvent::Messages).await;
     assert_eq!(summary.total().messages, 3 * MESSAGES);
 }
 
 #[tokio::test]
-async fn nobody_gets_the_messages_of_an_account_that_had_his_name() {
+async fn an_account_recreated_during_a_backup_inherits_no_messages() {
     let (server, summary, other) = read_while(ExportEvent::AccountRecreated).await;
     assert_eq!(summary.total().messages, 2 * MESSAGES + 1);
     assert_eq!(other.all(NAMES[1]).await, server.all(NAMES[1]).await);
 }
 
 #[tokio::test]
-async fn a_message_that_cannot_be_read_is_missing_by_count() {
+async fn an_unreadable_message_is_counted_as_missing() {
     let (_, summary, _) = read_while(ExportEvent::Damage).await;
     assert_eq!(summary.missing, 1);
     assert_eq!(summary.total().messages, 3 * MESSAGES - 1);
 }
 
 #[tokio::test]
-async fn a_store_that_fails_ends_the_backup() {
+async fn a_store_failure_aborts_the_backup() {
     let server = server().await;
     let failure = StoreError::Unavailable("injected failure".to_owned());
     server.log.fail(Some(failure.clone()));
@@ -288,7 +288,7 @@ async fn a_store_that_fails_ends_the_backup() {
 }
 
 #[tokio::test]
-async fn a_file_that_is_something_else_or_newer_is_refused_by_name() {
+async fn foreign_files_and_newer_formats_give_specific_errors() {
     let (bytes, _) = written(server().await.source()).await.unwrap();
     assert!(bytes.starts_with(b"rookery backup 1\n"));
     for other in [
@@ -306,7 +306,7 @@ async fn a_file_that_is_something_else_or_newer_is_refused_by_name() {
 }
 
 #[tokio::test]
-async fn a_backup_that_ends_too_early_or_too_late_is_damaged() {
+async fn a_truncated_backup_or_trailing_data_is_detected() {
     let (bytes, _) = written(server().await.source()).await.unwrap();
     for end in 0..bytes.len() {
         assert!(verified(&bytes[..end]).is_err(), "{end} bytes");
@@ -325,7 +325,7 @@ fn a_backup_of_the_first_version_is_read() {
 
 proptest! {
     #[test]
-    fn every_changed_byte_is_found(place: prop::sample::Index, change in 1..=u8::MAX) {
+    fn every_corrupted_byte_is_detected(place: prop::sample::Index, change in 1..=u8::MAX) {
         let mut bytes = include_bytes!("tests/1.backup").to_vec();
         let place = place.index(bytes.len());
         bytes[place] ^= change;
@@ -333,7 +333,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_whatever_cause_more_than_an_error(rest: Vec<u8>) {
+    fn arbitrary_bytes_never_cause_a_panic(rest: Vec<u8>) {
         prop_assert!(verified(&rest).is_err());
         prop_assert!(verified(&[b"rookery backup 1\n", &rest[..]].concat()).is_err());
     }

@@ -132,7 +132,7 @@ async fn restored(
 }
 
 #[tokio::test]
-async fn uploads_come_back_with_their_accounts() {
+async fn uploads_are_restored_with_their_accounts() {
     let uploads = Uploads::filled();
     let bytes = back_up(&server().await, &uploads).await.unwrap();
     assert!(bytes.starts_with(b"rookery backup 2\n"));
@@ -153,7 +153,7 @@ async fn uploads_come_back_with_their_accounts() {
 }
 
 #[tokio::test]
-async fn the_uploads_of_an_account_deleted_during_the_backup_do_not_come_back() {
+async fn uploads_of_an_account_deleted_during_the_backup_are_not_restored() {
     let server = server().await;
     let uploads = Uploads {
         deletes_from: Some(&server.store),

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn accounts_are_listed_as_an_import_reads_them() {
+    fn accounts_are_listed_in_the_import_format() {
         let options = Options {
             users: 2,
             first: 7,

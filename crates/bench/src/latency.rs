@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn percentiles_are_those_of_what_was_recorded_within_one_percent() {
+    fn percentiles_approximate_the_recorded_latencies() {
         let mut latency = Latency::new();
         for thousandth in 1..=1000 {
             latency.record(Duration::from_micros(thousandth * 10));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn distributions_add_up_and_what_is_beyond_the_scale_is_not_left_out() {
+    fn histograms_merge_and_clamp_out_of_range_values() {
         let mut sum = Latency::new();
         assert_eq!(sum.percentiles(), None);
         let mut other = Latency::new();

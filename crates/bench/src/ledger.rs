@@ -128,32 +128,32 @@ mod tests {
     }
 
     #[test]
-    fn a_flow_that_comes_whole_and_in_order_is_clean() {
+    fn complete_in_order_delivery_is_clean() {
         let tally = tally(&[0, 1, 2, 3], 4);
         assert_eq!(tally, balance(4, 4, 0, 0, 0));
         assert!(tally.is_clean());
     }
 
     #[test]
-    fn what_never_comes_is_lost_at_the_beginning_in_the_middle_and_at_the_end() {
+    fn missing_messages_count_as_lost_at_any_position() {
         assert_eq!(tally(&[], 3), balance(3, 0, 3, 0, 0));
         assert_eq!(tally(&[1, 3], 6), balance(6, 2, 4, 0, 0));
     }
 
     #[test]
-    fn what_comes_late_is_reordered_once_and_not_lost() {
+    fn late_message_counts_as_reordered_and_not_as_lost() {
         assert_eq!(tally(&[0, 2, 1, 3], 4), balance(4, 4, 0, 0, 1));
         assert_eq!(tally(&[3, 2, 1, 0], 4), balance(4, 4, 0, 0, 3));
     }
 
     #[test]
-    fn what_comes_again_is_repeated_and_not_received_twice() {
+    fn duplicate_counts_as_repeated_and_is_received_once() {
         assert_eq!(tally(&[0, 1, 1, 0, 2], 3), balance(3, 3, 0, 2, 0));
         assert_eq!(tally(&[0, 2, 1, 1], 3), balance(3, 3, 0, 1, 1));
     }
 
     #[test]
-    fn gaps_larger_than_the_memory_are_lost_all_the_same() {
+    fn gap_too_large_to_track_still_counts_as_lost() {
         assert_eq!(
             tally(&[1_000_000], 1_000_001),
             balance(1_000_001, 1, 1_000_000, 0, 0)
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn balances_add_up() {
+    fn delivery_counts_add_up() {
         let mut sum = balance(4, 3, 1, 0, 0);
         sum.add(balance(2, 2, 0, 1, 1));
         assert_eq!(sum, balance(6, 5, 1, 1, 1));

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_answered_with_the_number_of_stanzas_s4() {
+    fn ack_requests_are_answered_with_the_stanza_count_s4() {
         let mut management = StreamManagement::default();
         assert!(!management.takes(b"<message/>"));
         assert!(!management.takes(b"<abc/>"));

@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn the_best_mechanism_is_bound_to_the_channel_where_the_server_can_do_that() {
+    fn strongest_mechanism_is_chosen_with_channel_binding_if_supported() {
         let all = ["SCRAM-SHA-1", "SCRAM-SHA-256", "SCRAM-SHA-256-PLUS"];
         let types = |name| {
             format!(
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_offered_is_not_chosen() {
+    fn mechanism_that_is_not_offered_is_not_chosen() {
         chosen(&["PLAIN"], "").unwrap_err();
         let plain = |features: &str| choose(Mechanism::Plain, Profile::Sasl, features, || None);
         plain(&features(&["SCRAM-SHA-1"], "")).unwrap_err();

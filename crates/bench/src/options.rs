@@ -378,12 +378,12 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn clap_definition_is_valid() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn options_stand_before_and_behind_the_scenario() {
+    fn options_are_accepted_before_and_after_the_scenario() {
         let command =
             parse("bench --users 10 chat --in-flight 1 --mode tls --source 127.0.0.2,127.0.0.3");
         let command = command.unwrap();
@@ -402,14 +402,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_as_documented() {
+    fn command_line_defaults_match_the_default_options() {
         let command = parse("bench login").unwrap();
         let defaults = Options::default();
         assert_eq!(format!("{:?}", command.options), format!("{defaults:?}"));
     }
 
     #[test]
-    fn a_relay_is_measured_without_logins() {
+    fn mechanism_none_is_valid_only_for_some_scenarios_and_modes() {
         let check = |line: &str| {
             let command = parse(line).unwrap();
             command.options.check(&command.scenario)
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn conflicting_options_are_rejected() {
         assert!(parse("bench chat --in-flight 2 --rate 5").is_err());
         assert!(parse("bench chat --body 3").is_err());
         assert!(parse("bench login --ca x --insecure").is_err());
@@ -440,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_are_mutual_and_as_many_as_there_are_contacts() {
+    fn neighbours_are_mutual_and_match_the_contact_count() {
         let options = Options::default();
         for index in [0, 7, 199] {
             let neighbours: Vec<_> = options.neighbours(index).collect();

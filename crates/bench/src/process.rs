@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_stat_is_read_from_behind_the_name() {
+    fn proc_stat_fields_are_read_after_the_process_name() {
         let line = "77 (a) b (c) S 12 77 77 0 -1 4194304 1 2 3 4 250 50 7 8 20 0 1 0 9 10 11";
         assert_eq!(
             Stat::parse(line),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tree_is_a_process_and_everything_under_it() {
+    fn process_tree_contains_the_process_and_its_descendants() {
         let stat = |parent| Stat { parent, ticks: 1 };
         let all = BTreeMap::from([(1, stat(0)), (2, stat(1)), (3, stat(2)), (4, stat(1))]);
         let found: Vec<_> = descendants(2, &all).into_keys().collect();

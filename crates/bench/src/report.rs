@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn costs_are_told_for_each_thousand() {
+    fn cpu_cost_is_reported_per_thousand_operations() {
         let report = report();
         assert_eq!(report.server_cpu_ms_per_1000, Some(6.0));
         assert!((report.per_second - 5_000.0).abs() < 1e-9);
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn people_see_what_was_lost_and_machines_too_and_nobody_the_password() {
+    fn table_and_json_report_losses_and_json_omits_the_password() {
         let report = report();
         let table = report.table();
         assert!(

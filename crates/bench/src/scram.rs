@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exchange_that_is_bound_repeats_its_header_and_what_the_channel_exports_s7() {
+    fn channel_binding_input_is_the_gs2_header_and_exporter_data_s7() {
         let exchange = Exchange::new(Hash::Sha1, "user", "fyko+d2lbbFgONRv9qkxdawL");
         let exchange = exchange.bound_to(Some([7; 32]));
         assert!(exchange.first().starts_with("p=tls-exporter,,n=user,"));

@@ -462,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_goes_on_for_ever_is_quoted_in_part() {
+    fn long_reply_is_truncated_when_quoted() {
         assert_eq!(quote(&"ü".repeat(1000)).chars().count(), MAX_QUOTED_CHARS);
     }
 }

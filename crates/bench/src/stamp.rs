@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn other_text_is_no_stamp() {
+    fn other_text_is_not_parsed_as_a_stamp() {
         for text in [
             "",
             "#1 2 3 4",

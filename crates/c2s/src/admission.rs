@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_has_a_bound_before_authentication() {
+    fn unauthenticated_connections_are_limited_per_network() {
         let admission = admission(|limits| limits.unauthenticated_per_address = 1);
         let mut first = admit(&admission, "2001:db8::1").unwrap();
         let second = admit(&admission, "2001:db8::2");
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_network_has_a_bound_by_rfc6120_s13_12() {
+    fn connections_are_limited_per_network_by_rfc6120_s13_12() {
         let admission = admission(|limits| limits.connections_per_address = 2);
         let mut permits = [(); 2].map(|()| admit(&admission, "192.0.2.1").unwrap());
         permits.iter_mut().for_each(ConnectionPermit::authenticated);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_of_a_network_have_a_bound_by_rfc6120_s13_12() {
+    fn connection_rate_is_limited_per_network_by_rfc6120_s13_12() {
         let admission = admission(|limits| limits.new_connections_per_address_and_minute = 3);
         for _ in 0..3 {
             drop(admit(&admission, "192.0.2.1").unwrap());
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn other_limits_hold_for_who_comes_next() {
+    fn changed_limits_apply_to_the_next_connection() {
         let limits = Settings::new(Limits::default());
         let admission = Admission::new(limits.clone());
         let _first = admit(&admission, "192.0.2.1").unwrap();
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_is_given_back() {
+    fn dropping_a_permit_frees_its_connection_slot() {
         let admission = admission(|limits| limits.connections = 1);
         let permit = admit(&admission, "192.0.2.1").unwrap();
         let full = admit(&admission, "192.0.2.2");
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_short_of_memory_takes_nobody() {
+    fn node_that_is_short_of_memory_rejects_connections() {
         let admission = admission(|_| {});
         admission.set_short_of_memory(true);
         assert_eq!(

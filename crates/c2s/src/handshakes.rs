@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn newcomers_have_their_turns_in_the_order_in_which_they_came() {
+    async fn new_connections_are_served_in_arrival_order() {
         let history = history(vec![vec![ReadCost::KeyExchange; 2]; 3]).await;
         let order = history.replace('.', "");
         // The first connection ran its second step before the others were queued.
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_has_exchanged_keys_is_served_before_who_has_not() {
+    async fn started_handshakes_have_priority_over_new_ones() {
         let mut steps = vec![ReadCost::KeyExchange];
         steps.extend([ReadCost::Small; 6]);
         let history = history(vec![steps; 26]).await;
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_steps_share_a_pass() {
+    async fn small_reads_share_one_scheduler_pass() {
         let history = history(vec![vec![ReadCost::Small; 20]; 4]).await;
         let turns: Vec<_> = history.split('.').map(str::len).collect();
         assert_eq!(turns.iter().sum::<usize>(), 80, "{history}");
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_goes_while_it_waits_takes_nothing_along() {
+    async fn cancelled_waiter_does_not_block_the_queue() {
         let share = Arc::new(Allowance::new());
         assert!(share.admits(ReadCost::KeyExchange) && share.admits(ReadCost::KeyExchange));
         let mut gone = Box::pin(Arc::clone(&share).turn(ReadCost::KeyExchange));

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_comes_when_it_is_full_has_a_turn_when_another_ends() {
+    fn login_over_the_limit_waits_for_a_free_permit() {
         let registry = Registry::new();
         let login_limit = LoginLimit::new(1, &registry);
         let first = login_limit.enter().now_or_never().unwrap();

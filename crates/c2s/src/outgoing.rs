@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_has_not_taken_is_returned_in_order() {
+    fn unflushed_deliveries_are_returned_in_order() {
         let mut outgoing = OutputQueue::default();
         let kept = Stanza::message(MessageType::Chat).with_id("kept");
         outgoing.push([message("1", None), OutputItem::Kept(kept)]);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_set_aside_stays_undelivered_when_the_rest_is_flushed() {
+    fn deliveries_set_aside_stay_undelivered_after_a_flush() {
         let mut outgoing = OutputQueue::default();
         outgoing.push(vec![message("1", None)]);
         outgoing.next_chunk(&mut Vec::new());
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_socket_has_taken_is_confirmed_row_by_row() {
+    fn flush_confirms_each_logged_message_once() {
         let mut outgoing = OutputQueue::default();
         outgoing.push(vec![
             message("1", Some(7)),
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn pieces_end_near_the_size_of_a_record() {
+    fn output_chunks_are_about_one_tls_record_long() {
         let mut outgoing = OutputQueue::default();
         outgoing.push_raw(Bytes::from(vec![b' '; CHUNK_BYTES]));
         outgoing.push(vec![message("1", None)]);

@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longer_pause_counts() {
+    fn longer_of_the_byte_and_stanza_pauses_applies() {
         let rates = ReadRates {
             bytes: Rate::new(1_000, 2_000),
             stanzas: Rate::new(10, 20),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn without_rates_nobody_waits() {
+    fn reads_are_not_throttled_without_rate_limits() {
         let rates = ReadRates {
             bytes: None,
             stanzas: None,

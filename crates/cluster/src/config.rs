@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_not_allowed_are_named() {
+    fn validation_errors_name_the_invalid_setting() {
         assert_eq!(error_for(|_| {}), "");
         let message = error_for(|config| config.peers = vec!["node-1".to_owned()]);
         assert!(
@@ -171,7 +171,10 @@ mod tests {
         assert!(message.starts_with("advertise is missing"), "{message}");
         let reachable = |config: &mut Config| config.listen = "192.0.2.1:7280".parse().ok();
         let message = error_for(reachable);
-        assert!(message.starts_with("tls.certificate is missing"), "{message}");
+        assert!(
+            message.starts_with("tls.certificate is missing"),
+            "{message}"
+        );
         let message = error_for(|config| {
             reachable(config);
             config.plaintext = true;

@@ -352,7 +352,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_believed_about_who_leads_before_the_leader_itself() {
+    fn the_leaders_own_status_takes_precedence() {
         let statuses = statuses(vec![
             status("verona", 5, 1),
             status("padua", 2, 2),
@@ -363,7 +363,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_that_have_not_noticed_that_their_cluster_is_over_do_not_count() {
+    async fn nodes_of_a_replaced_cluster_are_ignored() {
         let store = MemoryStore::new();
         store.claim("cluster-over-padua", "over").await.unwrap();
         let both = statuses(vec![status("padua", 2, 2), status("verona", 1, 1)]);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn announced_nodes_fill_in_for_the_peers_and_never_contradict_them() {
+    fn announced_nodes_supplement_but_never_override_configured_peers() {
         let cluster = |configured: Vec<StatusResponse>| {
             let mut all = statuses(configured);
             all.add_announced(statuses(vec![status("verona", 2, 2)]));
@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_of_another_version_is_named() {
+    fn a_protocol_version_mismatch_names_the_node() {
         let old = StatusResponse {
             version: 0,
             address: "node-2:7000".to_owned(),
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_hangs_up_on_a_node_without_certificate_may_want_one() {
+    async fn a_closed_plaintext_connection_suggests_configuring_tls() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let names = [listener.local_addr().unwrap().to_string()];
         let directory = directory(&names);
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn silence_is_no_cluster_and_says_why() {
+    async fn unreachable_peers_are_listed_with_their_errors() {
         let names = [
             "localhost:1".to_owned(),
             "no-such-name.invalid:1".to_owned(),

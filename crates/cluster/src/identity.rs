@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_contradicts_itself_is_refused_with_words_that_help() {
+    fn an_inconsistent_directory_gives_a_helpful_error() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         assert_eq!(read(path, true).unwrap(), None, "a new member");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_stopped_before_it_was_admitted_asks_again_with_its_number() {
+    fn a_node_stopped_before_admission_keeps_its_admission_number() {
         let directory = tempfile::tempdir().unwrap();
         identity(0).write(directory.path()).unwrap();
         let read = read(directory.path(), true).unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_former_member_had_is_put_away() {
+    fn the_files_of_a_former_member_are_moved_aside() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         identity(7).write(path).unwrap();

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_follower_is_silent_since_it_answered_or_was_asked_first() {
+    async fn follower_silence_counts_from_its_last_reply_or_the_first_request() {
         let unresponsive = LastContact::default();
         let minute = Duration::from_secs(60);
         unresponsive.follower_is_asked(2);

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn the_pauses_grow_up_to_a_bound_and_the_status_has_the_last_reason() {
+    async fn backoff_is_bounded_and_the_status_has_the_last_reason() {
         let status = WaitStatus::default();
         let mut retry = Retry::new(&status, "the store");
         let mut last = Duration::ZERO;

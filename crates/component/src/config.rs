@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_of_nothing_is_named() {
+    fn zero_limit_is_rejected() {
         let limits = Listener {
             queue_bytes: 0,
             ..Listener::default()
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn debug_output_hides_the_secret() {
         let component = Component {
             secret: "hush".to_owned(),
             ..Component::default()

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_has_no_room_by_number_and_by_bytes() {
+    fn queue_is_limited_by_stanza_count_and_bytes() {
         let mut queue = Queue::new(LIMITS);
         assert!(queue.has_room(5_000), "an empty queue accepts any size");
         queue.push(message(0));
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_taken_whole_is_written() {
+    fn only_fully_sent_stanzas_count_as_written() {
         let mut queue = Queue::new(LIMITS);
         queue.take_over(ConnectionId(1));
         (0..3).for_each(|id| queue.push(message(id)));
@@ -185,7 +185,7 @@ mod tests {
         clippy::disallowed_methods,
         reason = "any moment will do, and nothing waits"
     )]
-    fn what_a_component_does_not_read_in_time_goes_back_and_holds_up_nobody() {
+    fn overdue_stanzas_bounce_and_release_their_credit() {
         let load = Load {
             stanzas: 1,
             bytes: 1,
@@ -208,12 +208,16 @@ mod tests {
         }
         assert_eq!(ids(&queue.take_overdue(start)), [0; 0]);
         assert_eq!(ids(&queue.take_overdue(late)), [1]);
-        assert_eq!(credit.in_flight().stanzas, 1, "only the last stanza still holds credit");
+        assert_eq!(
+            credit.in_flight().stanzas,
+            1,
+            "only the last stanza still holds credit"
+        );
         assert_eq!(ids(&queue.abandon()), [0, 2, 3]);
     }
 
     #[test]
-    fn a_newer_connection_goes_on_where_the_older_one_was() {
+    fn new_connection_takes_over_the_queue() {
         let mut queue = Queue::new(LIMITS);
         assert_eq!(queue.take_over(ConnectionId(1)), None);
         (0..2).for_each(|id| queue.push(message(id)));
@@ -226,7 +230,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn nothing_is_lost_doubled_or_reordered(steps in prop::collection::vec((0_u8..4, 1_usize..200), 0..80)) {
+        fn stanzas_are_never_lost_duplicated_or_reordered(steps in prop::collection::vec((0_u8..4, 1_usize..200), 0..80)) {
             let mut queue = Queue::new(QueueLimits { stanzas: usize::MAX, bytes: usize::MAX });
             let (mut pushed, mut through) = (0, 0);
             let (mut connections, mut sent, mut taken) = (0, 0_u64, 0_u64);

@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn another_stream_another_case_and_less_are_no_proof_by_s3() {
+    fn handshake_with_wrong_id_secret_case_or_length_is_rejected_by_s3() {
         let secret = Secret::new("test");
         let right = secret.handshake("3BF96D32");
         for wrong in [
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn debug_output_hides_the_secret() {
         assert_eq!(format!("{:?}", Secret::new("hush")), "Secret");
     }
 }

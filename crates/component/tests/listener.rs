@@ -265,7 +265,7 @@ fn a_component_sends_and_receives_by_xep0114_s3() {
 }
 
 #[test]
-fn ids_of_streams_differ_and_a_proof_is_good_for_one_of_them() {
+fn handshake_cannot_be_replayed_on_another_stream() {
     run(
         |_| {},
         |fixture| {
@@ -281,7 +281,7 @@ fn ids_of_streams_differ_and_a_proof_is_good_for_one_of_them() {
 }
 
 #[test]
-fn another_secret_counts_from_the_next_connection_on() {
+fn changed_secret_applies_to_new_connections_only() {
     run(
         |_| {},
         |fixture| {
@@ -317,7 +317,7 @@ fn another_secret_counts_from_the_next_connection_on() {
 }
 
 #[test]
-fn a_stanza_from_a_name_that_cannot_be_is_refused_alone_xep0114_s3() {
+fn malformed_from_rejects_only_that_stanza_xep0114_s3() {
     run(
         |_| {},
         |fixture| {
@@ -353,7 +353,7 @@ fn a_stanza_from_a_name_that_cannot_be_is_refused_alone_xep0114_s3() {
 }
 
 #[test]
-fn a_newer_connection_takes_the_place_of_the_older_and_misses_nothing() {
+fn new_connection_replaces_the_old_one_without_losing_stanzas() {
     run(
         |_| {},
         |fixture| {
@@ -372,7 +372,7 @@ fn a_newer_connection_takes_the_place_of_the_older_and_misses_nothing() {
 }
 
 #[test]
-fn a_component_that_does_not_read_fills_its_queue_and_what_it_missed_is_returned() {
+fn slow_component_fills_its_queue_and_unsent_stanzas_are_returned() {
     run(
         |config| {
             config.queue_stanzas = 100;
@@ -405,7 +405,7 @@ fn a_component_that_does_not_read_fills_its_queue_and_what_it_missed_is_returned
 }
 
 #[test]
-fn a_component_is_not_read_from_while_as_much_is_under_way_as_may() {
+fn in_flight_limit_pauses_reading_from_the_component() {
     run(
         |config| config.in_flight_stanzas = 1,
         |fixture| {
@@ -427,7 +427,7 @@ fn a_component_is_not_read_from_while_as_much_is_under_way_as_may() {
 }
 
 #[test]
-fn one_address_has_a_bound_on_attempts_and_all_have_one_on_connections() {
+fn connection_rate_per_address_and_total_connections_are_limited() {
     run(
         |config| config.connections_per_address_and_minute = 2,
         |fixture| {
@@ -452,7 +452,7 @@ fn one_address_has_a_bound_on_attempts_and_all_have_one_on_connections() {
 }
 
 #[test]
-fn who_is_connected_to_a_node_that_drains_goes_to_another_one_by_rfc6120_s4_9_3_20() {
+fn draining_node_closes_and_refuses_component_streams_by_rfc6120_s4_9_3_20() {
     run(
         |_| {},
         |fixture| {
@@ -469,7 +469,7 @@ fn who_is_connected_to_a_node_that_drains_goes_to_another_one_by_rfc6120_s4_9_3_
 }
 
 #[test]
-fn the_end_of_the_node_is_told_by_rfc6120_s4_9_3_20() {
+fn stopping_node_sends_system_shutdown_by_rfc6120_s4_9_3_20() {
     let mut left = None;
     run(|_| {}, |fixture| left = Some(fixture.connect()));
     let last_output = left.unwrap().rest();

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn few_large_stanzas_use_up_credit_as_many_small_ones_do() {
+    fn credit_is_limited_by_bytes_as_well_as_by_stanzas() {
         let credit = Credit::new(load(10, 1_000));
         let waker = futures_util::task::noop_waker();
         let large = take(&credit, load(1, 1_000));
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_letter_is_awaited_only_if_it_was_where_it_comes_from() {
+    fn a_peer_message_permit_is_awaited_only_if_it_was_on_the_sending_node() {
         let credit = Credit::new(load(10, 1_000));
         let settlements = Settlements::new();
         for is_awaited in [false, true] {
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_came_back_is_not_in_flight_by_that_way_and_still_not_settled() {
+    fn a_returned_permit_leaves_its_route_but_stays_unsettled() {
         let credit = Credit::new(load(10, 1_000));
         let (settlements, way) = (Settlements::new(), InFlight::default());
         let permit = take(&credit, load(1, 1)).settling(&settlements, 7..8);
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_are_settled_when_the_last_clone_is_dropped() {
+    fn sequence_numbers_are_settled_when_the_last_clone_is_dropped() {
         let credit = Credit::new(load(10, 1_000));
         let settlements = Settlements::new();
         drop(take(&credit, load(3, 300)).settling(&settlements, 1..4));

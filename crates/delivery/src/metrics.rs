@@ -268,7 +268,7 @@ mod tests {
         clippy::disallowed_methods,
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
-    fn messages_are_timed_from_their_read_and_nothing_else_is() {
+    fn delivery_latency_is_recorded_only_for_messages_with_a_read_time() {
         let registry = Registry::new();
         let metrics = Metrics::of(&registry);
         let begin = Instant::now();
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_all_parts_are_one_count() {
+    fn all_metrics_handles_share_one_error_counter() {
         let registry = Registry::new();
         for _ in 0..2 {
             let kind = Kind::Message(MessageType::Chat);

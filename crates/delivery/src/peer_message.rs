@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn some_recipients_are_taken_out_of_a_letter_and_the_others_stay() {
+    fn take_splits_the_recipients_of_a_peer_message() {
         let jid = |number: u32| Jid::parse(&format!("user{number}@example.com")).unwrap();
         let presence = Stanza::presence(PresenceType::Available);
         let mut message = PeerMessage::Stanzas(Stanzas::Many(presence, (0..4).map(jid).collect()));

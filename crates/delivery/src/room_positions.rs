@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn the_ids_of_a_foreign_room_have_no_order() {
+    fn ids_of_a_remote_room_are_not_treated_as_ordered() {
         let positions = &mut RoomPositions::default();
         assert!(
             [9, 3]

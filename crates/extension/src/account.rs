@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_kept_is_found_by_its_type_and_can_be_dropped() {
+    fn feature_state_is_looked_up_by_type_and_can_be_removed() {
         let mut kept = FeatureState::default();
         assert_eq!(kept.get::<StoredLength>(), None);
         kept.apply(StateUpdate::new(Some(StoredLength(1))));
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_sessions_stays_when_records_are_read_again() {
+    fn session_data_survives_a_reload_of_the_records() {
         let mut kept = FeatureState::default();
         kept.apply(StateUpdate::about_sessions(Some(LastLocation("balcony"))));
         kept.apply(StateUpdate::new(Some(StoredLength(1))));
@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_known_of_sessions_can_be_written_down_and_what_is_needed_is_not_forgotten() {
+    fn session_data_round_trips_and_undecodable_required_data_is_an_error() {
         let mut registry = Registry::new();
         registry.install(Box::new(LocationFeature));
         let (features, none) = (registry.freeze().unwrap(), crate::Features::default());
@@ -315,7 +315,13 @@ mod tests {
         written[0].record.push(0);
         assert!(features.keep_again(&written).is_err());
         written[0].needed = false;
-        assert_eq!(features.keep_again(&written).unwrap().get::<LastLocation>(), None);
-        assert_eq!(none.keep_again(&written).unwrap().get::<LastLocation>(), None);
+        assert_eq!(
+            features.keep_again(&written).unwrap().get::<LastLocation>(),
+            None
+        );
+        assert_eq!(
+            none.keep_again(&written).unwrap().get::<LastLocation>(),
+            None
+        );
     }
 }

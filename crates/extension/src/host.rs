@@ -215,7 +215,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_host_tells_of_the_components_that_are_its_own_or_nobodys() {
+    fn a_host_lists_its_own_components_and_those_under_no_host() {
         let hosts =
             ["example.com", "example.org"].map(|name| Host::new(BareJid::parse(name).unwrap()));
         let components = ["irc.example.com", "bot.example.net", "notexample.org"];

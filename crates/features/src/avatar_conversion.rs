@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn an_avatar_is_the_photo_of_the_vcard_for_who_may_see_it() {
+    fn a_pep_avatar_is_the_vcard_photo_for_authorised_readers() {
         let fixture = TestHost::new();
         let data = "<data xmlns='urn:xmpp:avatar:data'>aW1hZ2U=</data>";
         let info = format!(
@@ -140,18 +140,24 @@ mod tests {
             fixture.account_reply(GET, Relation::Own),
             Element::parse_str(photo).unwrap()
         );
-        assert!(fixture.get_on_account(GET, Relation::Stranger).unwrap().is_err());
+        assert!(
+            fixture
+                .get_on_account(GET, Relation::Stranger)
+                .unwrap()
+                .is_err()
+        );
     }
 
     #[test]
-    fn the_photo_of_a_vcard_is_an_avatar() {
+    fn a_vcard_photo_is_published_as_a_pep_avatar() {
         let fixture = TestHost::new();
         let vcard = "<vCard xmlns='vcard-temp'><FN>Juliet</FN><PHOTO><TYPE>image/png</TYPE><BINVAL>aW1h Z2U=</BINVAL></PHOTO></vCard>";
         fixture.set_on_own(vcard).unwrap().unwrap();
         let data = fixture.account_reply(&items("urn:xmpp:avatar:data"), Relation::Stranger);
         let data = String::from_utf8(data.to_bytes("").to_vec()).unwrap();
         assert!(data.contains(HASH) && data.contains(">aW1hZ2U=<"), "{data}");
-        let metadata = fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
+        let metadata =
+            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(
             metadata.contains("bytes='5'") && metadata.contains("type='image/png'"),
@@ -162,7 +168,8 @@ mod tests {
             .set_on_own("<vCard xmlns='vcard-temp'><FN>Juliet</FN></vCard>")
             .unwrap()
             .unwrap();
-        let metadata = fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
+        let metadata =
+            fixture.account_reply(&items("urn:xmpp:avatar:metadata"), Relation::Stranger);
         let metadata = String::from_utf8(metadata.to_bytes("").to_vec()).unwrap();
         assert!(!metadata.contains("<info"), "{metadata}");
     }

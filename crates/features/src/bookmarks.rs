@@ -238,10 +238,7 @@ mod tests {
             <value>http://jabber.org/protocol/pubsub#publish-options</value></field>\
             <field var='pubsub#access_model'><value>whitelist</value></field>\
             <field var='pubsub#max_items'><value>1</value></field></x></publish-options>";
-        fixture
-            .set_on_own(&publish("play", one))
-            .unwrap()
-            .unwrap();
+        fixture.set_on_own(&publish("play", one)).unwrap().unwrap();
         let two = LEGACY.replace(
             "</storage>",
             "<conference jid='orchard@muc.example'/></storage>",
@@ -266,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_either_kind_have_the_same_bookmarks() {
+    fn legacy_and_pep_clients_see_the_same_bookmarks() {
         let fixture = TestHost::new();
         fixture.set_on_own(LEGACY).unwrap().unwrap();
         let items = text(&fixture.account_reply(ITEMS, Relation::Own));

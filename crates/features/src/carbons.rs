@@ -84,7 +84,10 @@ mod tests {
 
     /// Whether the session follows the topic after this request; the answer is an empty result.
     fn follows_after(fixture: &TestHost, request: &str) -> bool {
-        assert_eq!(fixture.set_on_account(request, Relation::Own), Some(Ok(None)));
+        assert_eq!(
+            fixture.set_on_account(request, Relation::Own),
+            Some(Ok(None))
+        );
         match fixture.orders()[..] {
             [Order::Follow(ns::CARBONS)] => true,
             [Order::Unfollow(ns::CARBONS)] => false,
@@ -93,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn client_enables_and_disables_as_often_as_it_likes_by_s10_1() {
+    fn enable_and_disable_are_idempotent_by_s10_1() {
         let fixture = TestHost::new();
         assert!(follows_after(&fixture, ENABLE));
         assert!(follows_after(&fixture, ENABLE));
@@ -111,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_decides_for_others_by_s5_1() {
+    fn carbons_can_be_toggled_only_on_the_own_account_by_s5_1() {
         let fixture = TestHost::new();
         for request in [ENABLE, DISABLE] {
             assert_eq!(fixture.set_on_account(request, Relation::Subscriber), None);
@@ -121,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn host_announces_it_and_the_rules_by_s3_and_s6_2() {
+    fn host_announces_carbons_and_their_rules_by_s3_and_s6_2() {
         let fixture = TestHost::new();
         assert!(fixture.host_announces(ns::CARBONS));
         assert!(fixture.host_announces(RULES));

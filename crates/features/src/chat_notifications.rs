@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_namespace_counts_too() {
+    fn the_version_0_namespace_is_accepted() {
         let xml = "<conference xmlns='urn:xmpp:bookmarks:1'><extensions><notify xmlns='urn:xmpp:notification-settings:0'>\
             <never/><always client-type='desktop'/></notify></extensions></conference>";
         assert_eq!(
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_most_specific_setting_of_a_phone_counts_s4() {
+    fn the_most_specific_setting_for_a_phone_applies_s4() {
         let rows = [
             ("<never/>", Some(NotifySetting::Never)),
             ("<always/>", None),

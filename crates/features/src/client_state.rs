@@ -49,7 +49,7 @@ mod tests {
     use crate::fixture::TestHost;
 
     #[test]
-    fn it_is_announced_to_who_has_authenticated_by_s4_1() {
+    fn csi_is_announced_after_authentication_by_s4_1() {
         let fixture = TestHost::new();
         let announced = |stage| {
             let features = fixture.features.stream_features(stage, &fixture.host);

@@ -72,7 +72,7 @@ mod tests {
     const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 
     #[test]
-    fn host_tells_its_contacts_in_the_form_of_s3() {
+    fn host_publishes_its_contact_addresses_in_a_form_s3() {
         let fixture = TestHost::with_host(host_with_contacts());
         let info = fixture.host_reply(INFO);
         let form = info.children().find_map(Form::parse).unwrap();
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn accounts_do_not_tell_contacts() {
+    fn accounts_have_no_contact_form() {
         let fixture = TestHost::with_host(host_with_contacts());
         let info = fixture.account_reply(INFO, Relation::Own);
         assert_eq!(info.children().find_map(Form::parse), None);

@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn host_tells_offset_and_utc_by_s2() {
+    async fn host_returns_offset_and_utc_by_s2() {
         let fixture = TestHost::new();
         let now = i64::try_from(fixture.clock.unix_millis()).unwrap();
         let (tzo, utc) = reported(&fixture);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn time_goes_on() {
+    async fn reported_time_follows_the_clock() {
         let fixture = TestHost::new();
         let before = date::parse(&reported(&fixture).1).unwrap();
         tokio::time::advance(Duration::from_secs(3600)).await;
@@ -109,18 +109,18 @@ mod tests {
     }
 
     #[test]
-    fn accounts_have_no_time_of_their_own() {
+    fn accounts_do_not_answer_time_requests() {
         assert_eq!(TestHost::new().get_on_account(TIME, Relation::Own), None);
     }
 
     #[test]
-    fn nobody_sets_the_time() {
+    fn a_time_set_is_a_bad_request() {
         let refused = Some(Err(Condition::BadRequest.into()));
         assert_eq!(TestHost::new().set_on_host(TIME), refused);
     }
 
     #[test]
-    fn host_reports_it_by_s4() {
+    fn host_announces_entity_time_by_s4() {
         let fixture = TestHost::new();
         assert!(fixture.host_announces("urn:xmpp:time"));
         assert!(!fixture.account_announces("urn:xmpp:time"));

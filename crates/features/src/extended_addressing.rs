@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn everybody_gets_a_copy_with_what_s4_5_and_s4_6_3_demand() {
+    fn each_recipient_gets_a_copy_with_rewritten_addresses_by_s4_5_and_s4_6_3() {
         let copies = copies(
             "<address type='to' jid='romeo@montague.lit/orchard' desc='R'/>\
              <address type='bcc' jid='nurse@montague.lit'/>\
@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_delivered_is_not_delivered_again_s4_5() {
+    fn addresses_marked_delivered_are_skipped_s4_5() {
         let copies = copies(
             "<address type='to' jid='romeo@montague.lit' delivered='true'/>\
              <address type='bcc' jid='nurse@montague.lit' delivered='true'/>\
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_named_twice_gets_one_copy_and_never_as_a_blind_one() {
+    fn a_duplicate_recipient_gets_one_copy_and_no_bcc() {
         let copies = copies(
             "<address type='bcc' jid='romeo@montague.lit'/>\
              <address type='to' jid='romeo@montague.lit'/>\
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_that_break_the_rules_of_s4_return_the_stanza() {
+    fn invalid_addresses_bounce_the_stanza_by_s4() {
         use Condition::{BadRequest, JidMalformed};
         let good = "<address type='to' jid='romeo@montague.lit'/>";
         for (address, condition) in [
@@ -419,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn presence_is_sent_on_but_no_request_for_a_subscription_s5_1() {
+    fn presence_is_multicast_but_subscription_requests_are_not_s5_1() {
         let to = "<address type='bcc' jid='romeo@montague.lit'/>";
         let copies = sent("presence", "", to).unwrap().unwrap();
         assert_eq!(receivers(&copies), ["romeo@montague.lit"]);
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_and_stanzas_without_addresses_are_left_to_others() {
+    fn errors_and_stanzas_without_addresses_are_not_handled() {
         let to = "<address type='to' jid='romeo@montague.lit'/>";
         assert!(sent("message", "type='error'", to).is_none());
         let plain = "<message to='montague.lit'><body>hi</body></message>";
@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn host_announces_it_by_s2_1() {
+    fn host_announces_extended_addressing_by_s2_1() {
         assert!(TestHost::new().host_announces(NAMESPACE));
     }
 

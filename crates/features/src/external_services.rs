@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn servers_are_told_with_credentials_that_a_turn_server_can_check() {
+    fn services_are_listed_with_valid_turn_credentials() {
         let fixture = fixture();
         assert!(fixture.host_announces(NAMESPACE));
         fixture.at(1_000_000);
@@ -365,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn one_server_can_be_asked_for() {
+    fn services_can_be_filtered_by_type_and_host() {
         let fixture = fixture();
         let of = |kind: &str| {
             let request = format!("<services xmlns='urn:xmpp:extdisco:2' type='{kind}'/>");
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused() {
+    fn invalid_service_addresses_are_refused() {
         for address in [
             "turn.example.org",
             "http:a",

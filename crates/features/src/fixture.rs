@@ -197,7 +197,8 @@ impl TestHost {
         id: &str,
         answer: Result<(), &StanzaError>,
     ) {
-        let orders = self.with_view(|view| self.features.answered_from_outside(from, id, answer, view));
+        let orders =
+            self.with_view(|view| self.features.answered_from_outside(from, id, answer, view));
         self.apply_orders(orders);
     }
 

@@ -257,13 +257,13 @@ mod tests {
     }
 
     #[test]
-    fn account_that_left_says_when_and_with_which_status_by_s3() {
+    fn an_offline_account_reports_seconds_since_logout_and_its_status_by_s3() {
         let got = left().get_on_account(LAST, Relation::Subscriber);
         assert_eq!(reported(got), (903, "Heading Home".to_owned()));
     }
 
     #[test]
-    fn it_is_remembered_when_the_account_leaves_memory() {
+    fn last_activity_survives_an_account_reload() {
         let fixture = left();
         fixture.reload();
         let got = fixture.get_on_account(LAST, Relation::Subscriber);
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn account_that_is_there_says_nothing_but_zero_by_s3() {
+    fn an_online_account_reports_zero_seconds_by_s3() {
         let fixture = left();
         fixture.broadcast("<presence/>", true);
         let got = fixture.get_on_account(LAST, Relation::Subscriber);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn ones_own_account_is_there_by_s3() {
+    fn the_own_account_reports_zero_seconds_by_s3() {
         assert_eq!(reported(left().get_on_own(LAST)), (0, String::new()));
     }
 
@@ -296,13 +296,13 @@ mod tests {
     }
 
     #[test]
-    fn account_that_never_was_there_has_no_last_activity() {
+    fn an_account_that_was_never_online_has_no_last_activity() {
         let got = TestHost::new().get_on_account(LAST, Relation::Subscriber);
         assert_eq!(got, Some(Err(Condition::ItemNotFound.into())));
     }
 
     #[test]
-    fn long_status_is_cut_between_characters() {
+    fn a_long_status_is_truncated_at_a_character_boundary() {
         let fixture = TestHost::new();
         let long = "é".repeat(2000);
         let gone = format!("<presence type='unavailable'><status>a{long}</status></presence>");
@@ -312,20 +312,20 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn host_says_how_long_it_runs_by_s5() {
+    async fn host_reports_its_uptime_by_s5() {
         let fixture = TestHost::new();
         tokio::time::advance(std::time::Duration::from_secs(123)).await;
         assert_eq!(reported(fixture.get_on_host(LAST)), (123, String::new()));
     }
 
     #[test]
-    fn it_is_only_asked_for_by_s2() {
+    fn a_last_activity_set_is_a_bad_request_by_s2() {
         let bad = Some(Err(Condition::BadRequest.into()));
         assert_eq!(TestHost::new().set_on_host(LAST), bad);
     }
 
     #[test]
-    fn hosts_and_accounts_announce_it_by_s6() {
+    fn hosts_and_accounts_announce_last_activity_by_s6() {
         let fixture = TestHost::new();
         assert!(fixture.host_announces("jabber:iq:last"));
         assert!(fixture.account_announces("jabber:iq:last"));

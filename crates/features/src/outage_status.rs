@@ -49,7 +49,7 @@ mod tests {
     const INFO: &str = "<query xmlns='http://jabber.org/protocol/disco#info'/>";
 
     #[test]
-    fn host_tells_where_outages_are_told_in_the_form_of_s2_1() {
+    fn host_publishes_its_status_addresses_in_a_form_s2_1() {
         let document = "https://status.example.net/montague.json";
         let fixture = TestHost::with_host(Host {
             outages: vec![document.to_owned()],
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn host_without_such_documents_has_no_form() {
+    fn host_without_status_addresses_has_no_form() {
         assert_eq!(form(&montague()), None);
     }
 }

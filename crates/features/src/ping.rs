@@ -63,12 +63,12 @@ mod tests {
     }
 
     #[test]
-    fn own_account_stands_for_the_server_by_s4_2() {
+    fn a_ping_to_the_own_account_is_answered_by_s4_2() {
         assert_eq!(TestHost::new().get_on_own(PING), Some(Ok(None)));
     }
 
     #[test]
-    fn account_answers_only_those_who_may_know_of_it_by_s4_4() {
+    fn an_account_answers_pings_from_subscribers_but_not_strangers_by_s4_4() {
         let fixture = TestHost::new();
         assert_eq!(
             fixture.get_on_account(PING, Relation::Subscriber),
@@ -84,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn host_and_accounts_report_it_by_s5() {
+    fn host_and_accounts_announce_ping_by_s5() {
         let fixture = TestHost::new();
         assert!(fixture.host_announces("urn:xmpp:ping"));
         assert!(fixture.account_announces("urn:xmpp:ping"));

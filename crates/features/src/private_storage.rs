@@ -327,7 +327,7 @@ mod tests {
         <nick>Puck</nick></conference></storage>";
 
     #[test]
-    fn element_is_kept_and_got_back_by_s2_3() {
+    fn a_stored_element_is_retrieved_by_s2_3() {
         let fixture = TestHost::new();
         assert_eq!(set(&fixture, EXODUS), Some(Ok(None)));
         let got = get(&fixture, "<exodus xmlns='exodus:prefs'/>");
@@ -335,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn bookmarks_of_xep_0048_are_such_an_element() {
+    fn bookmarks_of_xep_0048_are_stored_and_retrieved() {
         let fixture = TestHost::new();
         set(&fixture, EXODUS);
         assert_eq!(set(&fixture, BOOKMARKS), Some(Ok(None)));
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn element_that_is_not_there_is_empty() {
+    fn a_missing_element_is_returned_empty() {
         let asked = "<exodus xmlns='exodus:prefs'/>";
         assert_eq!(
             get(&TestHost::new(), asked),
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn later_element_takes_the_place_of_the_one_of_its_name() {
+    fn a_later_element_replaces_one_with_the_same_name() {
         let fixture = TestHost::new();
         set(&fixture, EXODUS);
         let second = "<exodus xmlns='exodus:prefs'><x/></exodus>";
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn one_namespace_is_asked_for_at_a_time_by_s2_3() {
+    fn a_get_may_name_only_one_namespace_by_s2_3() {
         let two = query("<a xmlns='urn:a'/><a xmlns='urn:b'/>");
         assert_eq!(
             condition(TestHost::new().get_on_own(&two)),
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn element_that_is_asked_for_again_and_again_is_answered_once() {
+    fn a_repeated_element_in_a_get_is_returned_once() {
         let fixture = TestHost::new();
         set(&fixture, "<a xmlns='urn:a'>1</a>");
         let got = get(&fixture, &"<a xmlns='urn:a'/><b xmlns='urn:a'/>".repeat(3));
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_reads_or_writes_the_elements_of_others_by_s4() {
+    fn other_users_cannot_read_or_write_private_elements_by_s4() {
         let fixture = TestHost::new();
         set(&fixture, EXODUS);
         for relation in [Relation::Subscriber, Relation::Stranger] {
@@ -426,7 +426,7 @@ mod tests {
     }
 
     #[test]
-    fn element_has_a_limit() {
+    fn element_size_and_count_are_limited() {
         let fixture = TestHost::with_config(&crate::Config {
             private_storage: Config {
                 max_element_bytes: 100,
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn account_has_a_limit() {
+    fn private_storage_counts_towards_the_account_quota() {
         let fixture = TestHost::with_config(&crate::Config {
             bytes_per_account: 200,
             ..crate::Config::default()

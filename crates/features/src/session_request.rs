@@ -86,17 +86,20 @@ mod tests {
     fn session_is_granted_by_s3() {
         let fixture = TestHost::new();
         assert_eq!(fixture.set_on_host(SESSION), Some(Ok(None)));
-        assert_eq!(fixture.set_on_account(SESSION, Relation::Own), Some(Ok(None)));
+        assert_eq!(
+            fixture.set_on_account(SESSION, Relation::Own),
+            Some(Ok(None))
+        );
     }
 
     #[test]
-    fn session_is_set_not_got_by_s3() {
+    fn a_session_get_is_a_bad_request_by_s3() {
         let refused = Some(Err(Condition::BadRequest.into()));
         assert_eq!(TestHost::new().get_on_host(SESSION), refused);
     }
 
     #[test]
-    fn nobody_establishes_a_session_for_others() {
+    fn a_session_request_to_another_account_is_not_handled() {
         assert_eq!(
             TestHost::new().set_on_account(SESSION, Relation::Subscriber),
             None

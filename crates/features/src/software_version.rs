@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn host_tells_name_and_version_by_s2() {
+    fn host_returns_name_and_version_by_s2() {
         let fixture = TestHost::new();
         assert_eq!(reported(&fixture, "name").as_deref(), Some("Rookery"));
         assert_eq!(
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn operating_system_is_told_only_when_allowed_by_s5() {
+    fn operating_system_is_disclosed_only_if_configured_by_s5() {
         assert_eq!(reported(&TestHost::new(), "os"), None);
         let config = Config {
             operating_system: true,
@@ -120,18 +120,18 @@ mod tests {
     }
 
     #[test]
-    fn accounts_are_no_software() {
+    fn accounts_do_not_answer_version_requests() {
         assert_eq!(TestHost::new().get_on_account(VERSION, Relation::Own), None);
     }
 
     #[test]
-    fn nobody_sets_the_version() {
+    fn a_version_set_is_a_bad_request() {
         let refused = Some(Err(Condition::BadRequest.into()));
         assert_eq!(TestHost::new().set_on_host(VERSION), refused);
     }
 
     #[test]
-    fn host_reports_it_by_s4() {
+    fn host_announces_software_version_by_s4() {
         assert!(TestHost::new().host_announces("jabber:iq:version"));
     }
 }

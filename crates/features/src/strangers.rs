@@ -186,7 +186,7 @@ mod tests {
     use crate::fixture::TestHost;
 
     #[test]
-    fn messages_of_strangers_are_refused_where_the_operator_wants_that() {
+    fn messages_from_strangers_are_refused_if_configured() {
         let message = |from: &str, kind: &str| {
             format!(
                 "<message from='{from}' to='juliet@montague.lit' type='{kind}'><body>x</body></message>"
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn who_was_written_to_may_answer_also_after_a_restart() {
+    fn a_past_recipient_may_reply_even_after_a_restart() {
         let fixture = refusing();
         fixture.send_to_other_server(
             "<message to='tybalt@capulet.lit/a' type='chat'><body>x</body></message>",
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn of_too_many_who_were_written_to_the_earliest_is_a_stranger_again() {
+    fn the_oldest_correspondent_is_evicted_at_the_limit() {
         let fixture = refusing();
         for number in (0..=MAX_CORRESPONDENTS).rev() {
             fixture.at((MAX_CORRESPONDENTS - number) as u64);

@@ -64,7 +64,7 @@ fn is_answered(namespace: &str, ask: impl Fn(&str) -> bool) -> bool {
 }
 
 #[test]
-fn every_feature_announced_for_hosts_is_there() {
+fn every_announced_host_feature_is_implemented() {
     let fixture = TestHost::new();
     for spec in fixture.features.specs() {
         for feature in spec.host_features {
@@ -78,7 +78,7 @@ fn every_feature_announced_for_hosts_is_there() {
 }
 
 #[test]
-fn every_feature_announced_for_accounts_is_there() {
+fn every_announced_account_feature_is_implemented() {
     let fixture = TestHost::new();
     for feature in fixture
         .features
@@ -91,7 +91,9 @@ fn every_feature_announced_for_accounts_is_there() {
         let set = "<disable xmlns='urn:xmpp:push:0' jid='push.example.net'/>";
         let is_set = *feature == "urn:xmpp:push:0" && fixture.set_on_own(set).is_some();
         // The conformance suite covers the sub-features of a standard.
-        let is_part = SUB_FEATURE_PREFIXES.iter().any(|whole| feature.starts_with(whole));
+        let is_part = SUB_FEATURE_PREFIXES
+            .iter()
+            .any(|whole| feature.starts_with(whole));
         assert!(
             is_answered(feature, answered) || is_set || is_part,
             "{feature}"
@@ -124,7 +126,7 @@ fn a_feature_that_is_installed_twice_is_refused() {
 }
 
 #[test]
-fn every_standard_is_declared_once_and_says_what_is_left_out() {
+fn every_standard_is_declared_once_and_partial_support_has_a_note() {
     let fixture = TestHost::new();
     let mut seen = BTreeSet::new();
     for standard in standards(fixture.features.specs()) {
@@ -149,7 +151,7 @@ fn every_standard_is_declared_once_and_says_what_is_left_out() {
 }
 
 #[test]
-fn every_feature_lives_where_it_says() {
+fn the_source_path_of_every_feature_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     for spec in TestHost::new().features.specs() {
         assert!(
@@ -191,8 +193,11 @@ fn every_feature_file_begins_with_its_standard() {
 }
 
 #[test]
-fn unknown_requests_are_left_to_others() {
+fn unknown_requests_are_not_handled() {
     let fixture = TestHost::new();
     let rpc = Element::new("query", ns::RPC).to_bytes("");
-    assert_eq!(fixture.get_on_host(std::str::from_utf8(&rpc).unwrap()), None);
+    assert_eq!(
+        fixture.get_on_host(std::str::from_utf8(&rpc).unwrap()),
+        None
+    );
 }

@@ -345,7 +345,10 @@ mod tests {
             user_search: true,
             ..montague()
         });
-        assert_eq!(fixture.set_on_account(JULIET, Relation::Own), Some(Ok(None)));
+        assert_eq!(
+            fixture.set_on_account(JULIET, Relation::Own),
+            Some(Ok(None))
+        );
         fixture
     }
 
@@ -359,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn fields_are_told_in_both_ways_s2_s3() {
+    fn search_fields_are_offered_as_legacy_elements_and_as_a_form_s2_s3() {
         let query = with_juliet().host_reply("<query xmlns='jabber:iq:search'/>");
         let form = query.children().find_map(Form::parse).unwrap();
         assert_eq!(form.kind(), Some(NAMESPACE));
@@ -370,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_matches_is_found_with_all_fields_s2() {
+    fn a_matching_user_is_returned_with_all_fields_s2() {
         let expected = "<query xmlns='jabber:iq:search'><item jid='juliet@montague.lit'>\
             <first>Juliet</first><last>Capulet</last><nick>JuliC</nick>\
             <email>juliet@shakespeare.lit</email></item></query>";
@@ -386,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_found_is_an_empty_query_s2() {
+    fn no_match_is_an_empty_query_s2() {
         for fields in [
             "<last>Montague</last>",
             "<last>Capulet</last><first>Romeo</first>",
@@ -414,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_search_for_nothing_finds_not_everybody() {
+    fn a_search_without_terms_is_not_acceptable() {
         for fields in ["", "<last/>", "<x-gender>male</x-gender>"] {
             let error = search(fields).unwrap_err();
             assert_eq!(error.condition, Condition::NotAcceptable, "{fields}");
@@ -422,16 +425,18 @@ mod tests {
     }
 
     #[test]
-    fn host_that_does_not_allow_it_neither_announces_nor_answers_it() {
+    fn disabled_search_is_neither_announced_nor_answered() {
         let fixture = TestHost::new();
         assert!(!fixture.host_announces(NAMESPACE));
-        let answer = fixture.get_on_host("<query xmlns='jabber:iq:search'/>").unwrap();
+        let answer = fixture
+            .get_on_host("<query xmlns='jabber:iq:search'/>")
+            .unwrap();
         assert_eq!(answer.unwrap_err().condition, Condition::ServiceUnavailable);
         assert!(with_juliet().host_announces(NAMESPACE));
     }
 
     #[test]
-    fn texts_are_folded_and_bounded() {
+    fn search_terms_are_case_folded_and_bounded() {
         assert_eq!(fold("  ＪＵＬＩＥＴ \u{130}x"), "juliet i\u{307}x");
         assert_eq!(fold(&"x".repeat(1000)).len(), MAX_TERM_CHARS);
         let many = "<NICKNAME>a</NICKNAME>".repeat(50);

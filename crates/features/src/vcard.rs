@@ -323,12 +323,15 @@ mod tests {
 
     fn with_vcard() -> TestHost {
         let fixture = TestHost::new();
-        assert_eq!(fixture.set_on_account(JULIET, Relation::Own), Some(Ok(None)));
+        assert_eq!(
+            fixture.set_on_account(JULIET, Relation::Own),
+            Some(Ok(None))
+        );
         fixture
     }
 
     #[test]
-    fn own_vcard_is_kept_and_got_back_by_s3_1() {
+    fn the_own_vcard_is_stored_and_retrieved_by_s3_1() {
         assert_eq!(
             with_vcard().account_reply(GET, Relation::Own),
             parsed(JULIET)
@@ -336,12 +339,15 @@ mod tests {
     }
 
     #[test]
-    fn without_a_vcard_ones_own_is_empty_by_s3_1() {
-        assert_eq!(TestHost::new().account_reply(GET, Relation::Own), parsed(GET));
+    fn a_missing_own_vcard_is_returned_empty_by_s3_1() {
+        assert_eq!(
+            TestHost::new().account_reply(GET, Relation::Own),
+            parsed(GET)
+        );
     }
 
     #[test]
-    fn update_takes_the_place_of_the_whole_vcard_by_s3_2() {
+    fn an_update_replaces_the_whole_vcard_by_s3_2() {
         let fixture = with_vcard();
         let update = "<vCard xmlns='vcard-temp'><DESC>new</DESC></vCard>";
         fixture.set_on_account(update, Relation::Own);
@@ -351,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_sets_the_vcard_of_another_by_s3_2() {
+    fn setting_the_vcard_of_another_entity_is_forbidden_by_s3_2() {
         let fixture = with_vcard();
         for relation in [Relation::Subscriber, Relation::Stranger] {
             let answer = fixture.set_on_account(GET, relation);
@@ -365,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn anybody_sees_it_by_s3_3_and_s5() {
+    fn a_vcard_is_public_by_s3_3_and_s5() {
         let fixture = with_vcard();
         for relation in [Relation::Subscriber, Relation::Stranger] {
             assert_eq!(fixture.account_reply(GET, relation), parsed(JULIET));
@@ -373,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_emptied_is_an_empty_one_to_everybody_by_s3_3() {
+    fn an_emptied_vcard_is_returned_empty_to_all_requesters_by_s3_3() {
         let fixture = with_vcard();
         assert_eq!(fixture.set_on_account(GET, Relation::Own), Some(Ok(None)));
         fixture.reload();
@@ -383,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn account_without_one_answers_as_if_it_did_not_exist_by_s3_3() {
+    fn an_account_without_a_vcard_answers_as_if_it_did_not_exist_by_s3_3() {
         for relation in [Relation::Subscriber, Relation::Stranger] {
             let answer = TestHost::new().get_on_account(GET, relation);
             assert_eq!(condition(answer), Some(Condition::ServiceUnavailable));
@@ -391,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn host_has_one_by_s3_3() {
+    fn the_host_has_a_vcard_by_s3_3() {
         let vcard = TestHost::new().host_reply(GET);
         assert_eq!(vcard.child("FN", NAMESPACE).unwrap().text(), "montague.lit");
         let mut host = host_with_contacts();
@@ -425,7 +431,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_and_accounts_announce_it_by_s4() {
+    fn hosts_and_accounts_announce_vcard_temp_by_s4() {
         let fixture = TestHost::new();
         assert!(fixture.host_announces("vcard-temp"));
         assert!(fixture.account_announces("vcard-temp"));

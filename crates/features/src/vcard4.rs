@@ -207,7 +207,7 @@ mod tests {
         <impp><uri>xmpp:juliet@capulet.example</uri></impp></vcard>";
 
     #[test]
-    fn each_form_becomes_the_other() {
+    fn vcard_temp_and_vcard4_convert_in_both_directions() {
         let [older, newer] = [OLDER, NEWER].map(|it| Element::parse_str(it).unwrap());
         assert_eq!(from_temp(&older), newer);
         assert_eq!(to_temp(&newer), older);

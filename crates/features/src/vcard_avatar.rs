@@ -208,26 +208,29 @@ mod tests {
     }
 
     #[test]
-    fn hash_is_that_of_the_image_itself_by_s3_1() {
+    fn the_hash_is_of_the_decoded_image_by_s3_1() {
         assert_eq!(sent(&with_photo(), "", ""), hash());
     }
 
     #[test]
     fn presence_without_or_with_an_empty_update_gets_the_hash_by_s4_1() {
         let fixture = with_photo();
-        assert_eq!(sent(&fixture, "", "<x xmlns='vcard-temp:x:update'/>"), hash());
+        assert_eq!(
+            sent(&fixture, "", "<x xmlns='vcard-temp:x:update'/>"),
+            hash()
+        );
         assert_eq!(sent(&fixture, "", "<show>away</show>"), hash());
         assert_eq!(sent(&fixture, " to='room@chat.lit/juliet'", ""), hash());
     }
 
     #[test]
-    fn client_that_shows_no_image_is_left_alone_by_s4_1() {
+    fn an_empty_photo_element_is_left_unchanged_by_s4_1() {
         let update = "<x xmlns='vcard-temp:x:update'><photo/></x>";
         assert_eq!(sent(&with_photo(), "", update), [AdvertisedAvatar::NoImage]);
     }
 
     #[test]
-    fn hash_of_a_photo_that_is_gone_is_replaced() {
+    fn a_stale_photo_hash_is_replaced() {
         let update = "<x xmlns='vcard-temp:x:update'><photo>01b87fcd030b72895ff8e88db57ec525450f000d</photo></x>";
         assert_eq!(sent(&with_photo(), "", update), hash());
     }
@@ -243,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_photo_presence_is_what_the_client_sent() {
+    fn without_a_photo_presence_is_unchanged() {
         let fixture = TestHost::new();
         for vcard in [
             "<vCard xmlns='vcard-temp'/>",
@@ -258,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn other_presence_has_no_photo() {
+    fn unavailable_and_subscription_presence_get_no_hash() {
         let fixture = with_photo();
         for kind in [" type='unavailable'", " type='subscribe' to='a@b'"] {
             assert_eq!(sent(&fixture, kind, ""), [], "{kind}");
@@ -266,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn hash_is_known_when_the_account_comes_back() {
+    fn the_hash_survives_an_account_reload() {
         let fixture = with_photo();
         fixture.reload();
         assert_eq!(sent(&fixture, "", ""), hash());

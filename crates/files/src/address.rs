@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_leads_to_its_place_and_does_not_say_whose_it_is() {
+    fn url_token_resolves_to_its_location_and_hides_the_owner() {
         let romeo = owner("romeo@montague.example");
         let places = [(); 2].map(|()| FileLocation::new(romeo, 1_800_000_000).unwrap());
         let tokens = places.map(|place| place.token(&secret()));
@@ -278,14 +278,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_of_ours_leads_nowhere() {
+    fn invalid_url_tokens_are_rejected() {
         for token in ["", "../../etc/passwd", "AAAA", &"A".repeat(200)] {
             assert_eq!(FileLocation::read(token, &secret()), None, "{token}");
         }
     }
 
     #[test]
-    fn nobody_changes_what_he_was_allowed() {
+    fn tampered_upload_claims_fail_verification() {
         let claims = Claims {
             size: 10,
             until: 1_700_000_300,
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_keeps_its_ending_and_names_no_folder() {
+    fn sanitised_file_name_keeps_its_extension_and_has_no_path() {
         assert_eq!(name_in_url("très cool.jpg"), "tr%C3%A8s%20cool.jpg");
         assert_eq!(name_in_url("../../a\r\nb"), ".._.._a__b");
         assert_eq!(name_in_url(".."), "file");

@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_complete_identity_is_accepted() {
+    fn only_complete_s3_credentials_are_accepted() {
         for keys in IDENTITIES {
             assert!(accepts(keys), "{keys:?}");
             assert!(!accepts(&keys[1..]), "{keys:?} without the first");

@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_refuses_a_directory_that_is_not_called_shared() {
+    fn cluster_requires_the_directory_to_be_marked_shared() {
         let mut config = Config {
             directory: Some(PathBuf::from("files")),
             ..Config::default()
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bucket_has_a_whole_key_or_none_and_excludes_a_directory() {
+    fn bucket_needs_both_key_and_secret_or_neither_and_excludes_a_directory() {
         let mut config = Config::default();
         config.bucket.name = "chat".to_owned();
         assert_eq!(config.validate(false), Ok(()));

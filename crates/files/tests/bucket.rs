@@ -1,7 +1,10 @@
 //! Tests of the file store with a local directory, and with an S3 bucket on an in-process server.
 
 #![cfg(test)]
-#![expect(clippy::disallowed_methods, reason = "a test's tasks end with its runtime")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "a test's tasks end with its runtime"
+)]
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -203,7 +206,7 @@ async fn upload(files: &Files) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_keeps_files() {
+async fn s3_backend_stores_serves_and_deletes_files() {
     let (folder, operations) = (tempfile::tempdir().unwrap(), S3Operations::default());
     let config = with_bucket(service(folder.path(), &operations).await);
     check_backend(&files(&config, folder.path())).await;
@@ -264,7 +267,7 @@ async fn files_of_an_account_deleted_during_an_outage_are_removed_after_a_restar
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_waits_long_for_a_bucket_that_hangs() {
+async fn requests_to_an_unresponsive_bucket_time_out() {
     let folder = tempfile::tempdir().unwrap();
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let files = files(&with_bucket(silent.local_addr().unwrap()), folder.path());
@@ -288,7 +291,7 @@ async fn an_account_cannot_queue_uploads_without_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_keeps_files_and_nothing_else() {
+async fn directory_backend_stores_files_and_leaves_no_leftovers() {
     let folder = tempfile::tempdir().unwrap();
     check_backend(&files(&small(), folder.path())).await;
     let folders = std::fs::read_dir(folder.path()).unwrap();

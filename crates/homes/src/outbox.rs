@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_return_after_the_answer_needs_another_recall() {
+    fn a_stanza_returned_after_the_recall_answer_needs_another_recall() {
         let mut outbox = Outbox::new(NodeId(1));
         assert!(outbox.recall());
         outbox.answered(0);

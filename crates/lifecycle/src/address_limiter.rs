@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_does_too_much_waits_and_is_forgiven_bit_by_bit() {
+    fn address_over_the_limit_is_blocked_and_recovers_gradually() {
         let mut limiter = AddressLimiter::new(3, WINDOW, 10);
         let now = Instant::now();
         let bad = address("192.0.2.1");
@@ -112,14 +112,17 @@ mod tests {
             "other addresses are unaffected"
         );
         let later = now + Duration::from_secs(20);
-        assert!(!limiter.is_blocked(bad, later), "one of three attempts has expired");
+        assert!(
+            !limiter.is_blocked(bad, later),
+            "one of three attempts has expired"
+        );
         limiter.count(bad, later);
         assert!(limiter.is_blocked(bad, later));
         assert!(!limiter.is_blocked(bad, later + WINDOW));
     }
 
     #[test]
-    fn what_is_not_admitted_is_not_counted() {
+    fn rejected_attempts_are_not_counted() {
         let mut limiter = AddressLimiter::new(2, WINDOW, 10);
         let (now, client) = (Instant::now(), address("192.0.2.1"));
         let admitted = (0..10).filter(|_| limiter.admit(client, now)).count();
@@ -128,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn another_limit_holds_at_once() {
+    fn changed_limit_applies_immediately() {
         let mut limiter = AddressLimiter::new(1, WINDOW, 10);
         let (now, client) = (Instant::now(), address("192.0.2.1"));
         assert!(limiter.admit(client, now));
@@ -138,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_limiter_forgets_the_forgiven_first_and_the_worst_last() {
+    fn full_limiter_evicts_expired_entries_first_and_worst_offenders_last() {
         let mut limiter = AddressLimiter::new(10, WINDOW, 4);
         let now = Instant::now();
         let worst = address("192.0.2.1");

@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_has_the_addresses_with_its_first_bits() {
+    fn range_contains_the_addresses_with_its_prefix() {
         for (range, address) in [
             ("192.0.2.0/24", "192.0.2.255"),
             ("192.0.2.7", "192.0.2.7"),
@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_range_is_refused_with_what_was_meant() {
+    fn invalid_range_is_rejected_with_a_hint() {
         for text in [
             "",
             "x",

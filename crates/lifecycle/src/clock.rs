@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_jump_ahead_or_back_is_followed_within_seconds_and_counted() {
+    async fn wall_clock_jumps_are_followed_within_seconds_and_counted() {
         let (clock, wall) = clock();
         let other = clock.clone();
         let hour = 60 * 60 * 1000;
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn who_asks_after_a_long_time_gets_the_time_of_now() {
+    async fn first_read_after_a_long_pause_reflects_a_jump() {
         let (clock, wall) = clock();
         pass(1_000_000).await;
         wall.store(START + 5000, Relaxed);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn what_is_no_jump_changes_nothing() {
+    async fn drift_below_the_jump_threshold_is_ignored() {
         let (clock, wall) = clock();
         wall.store(START + JUMP_THRESHOLD_MS - 1, Relaxed);
         pass(CHECK_INTERVAL_MS).await;
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_look_that_was_interrupted_does_not_count() {
+    async fn single_delayed_wall_clock_reading_is_not_a_jump() {
         let readings = AtomicU64::new(0);
         let clock = Clock::with_source(move || {
             let late = readings.fetch_add(1, Relaxed) == 1;

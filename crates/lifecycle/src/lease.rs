@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_holds_until_it_has_run_out_and_is_never_shortened() {
+    fn lease_holds_once_granted_and_is_never_shortened() {
         let (lease, now) = (Lease::to_be_granted(), boot_time());
         assert!(!lease.holds(), "nobody has granted it");
         lease.extend(now + Duration::from_secs(3600));
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_waits_for_its_end_is_woken_and_it_may_be_granted_again() {
+    async fn ending_a_lease_wakes_waiters_and_allows_a_new_grant() {
         let lease = Lease::to_be_granted();
         lease.extend(boot_time() + Duration::from_secs(3600));
         let lost = lease.lost().unwrap();

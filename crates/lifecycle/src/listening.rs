@@ -108,7 +108,7 @@ mod tests {
     };
 
     #[tokio::test]
-    async fn an_address_that_is_taken_is_named_and_no_other_is_used() {
+    async fn bind_fails_and_names_the_address_already_in_use() {
         let free: SocketAddr = "127.0.0.1:0".parse().unwrap();
         let taken = OPTIONS.bind(&[free]).unwrap();
         let taken_address = taken[0].local_addr().unwrap();
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_listener_that_fails_is_waited_for() {
+    async fn accept_backs_off_only_after_listener_errors() {
         let begin = tokio::time::Instant::now();
         let failed = |kind: io::ErrorKind| accepted(Err(kind.into()), "test");
         assert!(failed(io::ErrorKind::ConnectionAborted).await.is_none());

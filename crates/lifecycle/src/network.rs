@@ -35,13 +35,13 @@ mod tests {
     }
 
     #[test]
-    fn an_ipv6_network_of_64_bits_is_one_address() {
+    fn ipv6_addresses_are_grouped_by_64_bit_prefix() {
         assert_eq!(network("2001:db8:0:1::1"), network("2001:db8:0:1:ffff::2"));
         assert_ne!(network("2001:db8:0:1::1"), network("2001:db8:0:2::1"));
     }
 
     #[test]
-    fn a_mapped_address_is_the_address() {
+    fn ipv4_mapped_address_counts_as_its_ipv4_address() {
         assert_eq!(network("::ffff:192.0.2.1"), network("192.0.2.1"));
         assert_ne!(network("192.0.2.1"), network("192.0.2.2"));
     }

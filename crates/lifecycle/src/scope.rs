@@ -162,7 +162,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_full_scope_refuses_by_name() {
+    async fn full_or_closed_scope_rejects_tasks_with_distinct_errors() {
         let scope = TaskScope::new("test", Handle::current(), 1);
         scope.spawn("first", std::future::pending()).unwrap();
         assert_eq!(scope.spawn("second", async {}), Err(ScopeClosed::Full));

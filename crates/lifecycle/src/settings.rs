@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_has_a_clone_sees_a_change_and_whoever_keeps_what_was_does_not() {
+    fn clones_see_an_update_but_snapshots_do_not() {
         let settings = Settings::new(1);
         let (other, kept) = (settings.clone(), settings.keep());
         settings.set(2);

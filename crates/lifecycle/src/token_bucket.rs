@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_free_and_then_the_rate_counts() {
+    fn burst_passes_without_delay_and_then_the_rate_applies() {
         let rate = Rate::new(100, 200).unwrap();
         let start = Instant::now();
         let mut bucket = TokenBucket::new(rate, start);
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_rate_counts_from_the_next_spending_on() {
+    fn lowered_rate_applies_to_the_next_spend() {
         let start = Instant::now();
         let mut bucket = TokenBucket::new(Rate::new(100, 200).unwrap(), start);
         let wait = bucket.spend(Rate::new(10, 20).unwrap(), 30, start).unwrap();
@@ -102,13 +102,13 @@ mod tests {
     }
 
     #[test]
-    fn no_rate_is_no_limit() {
+    fn rate_of_zero_disables_the_limit() {
         assert_eq!(Rate::new(0, 10), None);
     }
 
     proptest! {
         #[test]
-        fn who_waits_as_told_spends_no_more_than_burst_and_rate(
+        fn caller_that_honours_delays_stays_within_burst_and_rate(
             spent in prop::collection::vec((1usize..500, 0u64..50), 1..200),
         ) {
             let rate = Rate::new(1_000, 300).unwrap();

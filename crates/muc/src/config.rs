@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_of_nothing_is_named() {
+    fn a_zero_limit_is_reported_with_its_key() {
         let config = Config {
             most_occupants: 0,
             ..Config::default()

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gauges_are_the_sums_of_the_rooms_that_there_are() {
+    fn the_gauges_sum_over_the_existing_rooms() {
         let metrics = Metrics::register(&Registry::new());
         let now = || (metrics.rooms.get(), metrics.occupants.get());
         let (mut hall, mut garden) = (metrics.share(), metrics.share());

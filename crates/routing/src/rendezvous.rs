@@ -39,7 +39,7 @@ mod tests {
     }
 
     #[test]
-    fn every_version_finds_the_same_place() {
+    fn placement_is_stable_across_versions() {
         let place = |name| place(name, nodes(&[1, 4, 9, 12, 77]));
         let golden = [
             "juliet@example.com",
@@ -56,7 +56,7 @@ mod tests {
     const GOLDEN: [u64; 3] = [1, 9, 9];
 
     #[test]
-    fn names_are_spread_evenly_and_few_move_when_a_node_comes() {
+    fn names_are_spread_evenly_and_few_move_when_a_node_joins() {
         let mut per_node: BTreeMap<u64, u32> = BTreeMap::new();
         let mut moved = 0;
         for number in 0..10_000 {

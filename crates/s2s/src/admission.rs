@@ -232,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn one_network_does_not_take_all_places_rfc6120_s13_12() {
+    fn connections_are_limited_per_network_rfc6120_s13_12() {
         let admission = admission(|config| config.connections_per_address = 2);
         let places = [(); 2].map(|()| admit(&admission, "2001:db8::1").unwrap());
         assert!(admit(&admission, "2001:db8::2").is_none());
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn no_rate_is_no_limit() {
+    fn rate_of_zero_disables_the_limit() {
         for (rate, admitted) in [(3, 3), (0, 10)] {
             let admission = admission(|config| config.connections_per_address_and_minute = rate);
             let places = (0..10).filter_map(|_| admit(&admission, "192.0.2.1"));
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn one_network_does_not_keep_others_from_being_verified() {
+    fn dialback_verifications_are_limited_per_network() {
         let admission = admission(|_| {});
         let verify = |address: &str| admission.verification(address.parse().unwrap());
         let taken: Vec<_> = (0..100).map_while(|_| verify("192.0.2.1")).collect();

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn people_and_servers_are_named_as_they_are_or_by_their_hash() {
+    fn block_list_matches_jids_and_domains_in_plain_text_or_by_hash() {
         let list = list(
             "\u{feff}# those of today\r\nbad.example\r\nTybalt@capulet.example # rude\n\n\
              9F86D081884C7D659A2FEAA0C55AD015A3BF4F1B2B0B822CD15D6C15B0F00A08\n",
@@ -190,13 +190,13 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_names_nobody_is_named() {
+    fn error_gives_the_number_of_the_invalid_line() {
         let error = list("a.example\n@@\n").unwrap_err().to_string();
         assert!(error.contains("line 2 of "), "{error}");
     }
 
     #[test]
-    fn a_changed_list_holds_at_once_and_a_broken_one_changes_nothing() {
+    fn reload_applies_a_valid_list_and_ignores_an_invalid_one() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let files = Reloads::of(&Registry::new());
         let lists = BlockListFiles::new(&[file.path().to_owned()], files, Clock::system());

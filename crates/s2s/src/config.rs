@@ -212,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_match_no_domain_is_named() {
+    fn invalid_domain_patterns_are_rejected() {
         let denying = |pattern: &str| Federation {
             deny: vec![pattern.to_owned()],
             ..Federation::default()
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_that_no_clock_reaches_is_refused() {
+    fn overflowing_idle_timeout_is_rejected() {
         let federation = Federation {
             idle_seconds: u64::MAX / 2,
             ..Federation::default()
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_of_nothing_is_named() {
+    fn zero_limit_and_invalid_block_list_node_are_rejected() {
         let federation = Federation {
             servers: 0,
             ..Federation::default()

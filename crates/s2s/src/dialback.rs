@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_is_told_with_its_condition_s2_5() {
+    fn dialback_error_includes_its_condition_s2_5() {
         let addresses = Addresses {
             from: "a.example",
             to: "b'.example",

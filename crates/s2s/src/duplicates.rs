@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_stream_has_brought_comes_once() {
+    fn message_resent_on_another_stream_is_filtered() {
         let (repeats, now) = (DuplicateFilter::default(), Instant::now());
         let (mut pairs, tracker) = (Pairs::default(), InFlight::default());
         pairs.insert(Pair::new("capulet.example", "montague.example"));
@@ -203,7 +203,10 @@ mod tests {
         };
         let [first, second, third] = [(); 3].map(|()| repeats.stream());
         let accepted = left(&["1", "1", "2"], first, now);
-        assert_eq!(accepted, 3, "a repeat on the same stream is not a duplicate");
+        assert_eq!(
+            accepted, 3,
+            "a repeat on the same stream is not a duplicate"
+        );
         assert_eq!(left(&["2", "3"], second, now), 1);
         assert_eq!(
             left(&["2", "3"], third, now),
@@ -213,7 +216,11 @@ mod tests {
         assert_eq!(left(&["2"], third, now), 1, "a repeat on the same stream");
         assert_eq!(left(&["3"], first, now + 2 * DUPLICATE_WINDOW), 1);
         repeats.end(third, &pairs);
-        assert_eq!(left(&["2"], first, now), 1, "ids may be reused after a stream has ended");
+        assert_eq!(
+            left(&["2"], first, now),
+            1,
+            "ids may be reused after a stream has ended"
+        );
         (0..4000).for_each(|id| assert_eq!(left(&[&format!("n{id}")], first, now), 1));
         assert!(
             repeats
@@ -225,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_again_is_settled_with_the_first_one() {
+    fn duplicate_settles_together_with_the_original() {
         let (repeats, tracker) = (DuplicateFilter::default(), InFlight::default());
         let bring = |tracker: &InFlight| {
             let by = (repeats.stream(), Instant::now());

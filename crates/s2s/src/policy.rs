@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn dialback_is_switched_off_for_all_domains_or_for_some() {
+    fn dialback_can_be_disabled_globally_or_per_domain() {
         let mut config = Federation {
             require_certificate: vec!["*.example.org".to_owned()],
             ..Federation::default()
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_denied_counts_more_than_what_is_allowed() {
+    fn deny_list_overrides_allow_list() {
         let config = Federation {
             allow: vec!["*.Example.org".to_owned(), "example.net".to_owned()],
             deny: vec!["bad.example.org".to_owned()],

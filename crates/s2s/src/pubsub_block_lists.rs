@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn a_list_comes_in_pages_and_changes_afterwards_s6_5_s7_1() {
+    fn block_list_is_fetched_in_pages_and_updated_by_events_s6_5_s7_1() {
         let (published, now) = (PubsubBlockLists::default(), Instant::now());
         assert_eq!(
             published.due(&[LIST.to_owned()], now),
@@ -364,7 +364,10 @@ mod tests {
         next.unwrap()[0].write(&mut written);
         let written = String::from_utf8(written).unwrap();
         assert!(written.contains("<after>here</after>"), "{written}");
-        assert!(!names("spammer1@example.net"), "a partial list is not applied");
+        assert!(
+            !names("spammer1@example.net"),
+            "a partial list is not applied"
+        );
         let rest = ["bad.example".to_owned()].into_iter();
         let next = published.apply_stanza(&page(NEXT_PAGE_ID, rest, "end"));
         assert!(next.unwrap().is_empty());
@@ -384,7 +387,8 @@ mod tests {
                 &event("").with_from(address(from)).with_to(address(to))
             ));
         }
-        let other = parse_stanza("<message from='lists.example' to='a.example'><body>x</body></message>");
+        let other =
+            parse_stanza("<message from='lists.example' to='a.example'><body>x</body></message>");
         assert!(published.apply_stanza(&other).is_none());
         assert!(published.due(&[], now).is_empty() && !names("new@example.net"));
     }

@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_is_bounded_for_one_server_and_for_all() {
+    fn queues_are_limited_per_server_and_in_total() {
         let size = Stanza::message(MessageType::Chat).size();
         let limits = Federation {
             queue_stanzas: 2,
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_that_nobody_writes_to_makes_room_for_another() {
+    fn idle_link_is_evicted_at_the_server_limit() {
         let limits = Federation {
             servers: 2,
             ..Federation::default()

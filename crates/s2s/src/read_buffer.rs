@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn pieces_grow_with_what_there_is() {
+    async fn read_buffer_grows_with_the_available_input() {
         let much = vec![b'x'; 200_000];
         let (mut reading, mut stream, mut sizes) = (ReadBuffer::default(), &*much, Vec::new());
         loop {

@@ -221,7 +221,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stream_goes_on_once_and_for_the_same_server_xep0198_s5() {
+    fn stream_can_be_resumed_once_and_only_by_the_same_server_xep0198_s5() {
         let streams = ResumableStreams::default();
         let received = Arc::new(Mutex::new(ReceivedStanzas::default()));
         streams.keep(
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_waits_for_what_there_was_when_it_was_asked_for_xep0198_s4() {
+    fn ack_waits_only_for_stanzas_received_before_the_request_xep0198_s4() {
         let (mut received, later) = (ReceivedStanzas::default(), InFlight::default());
         received.take(2, Vec::new());
         received.ask(0);

@@ -455,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_tried_by_priority_and_then_by_chance_rfc2782() {
+    fn srv_records_are_ordered_by_priority_then_weight_rfc2782() {
         let all = vec![
             service(20, 0, "d"),
             service(10, 60, "a"),
@@ -471,7 +471,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_reaches_private_networks_by_a_name_of_his_own() {
+    async fn private_addresses_are_rejected_unless_configured() {
         let mut config = Federation {
             name_servers: vec!["127.0.0.1:9".parse().unwrap()],
             ..Federation::default()

@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_writes_to_many_accounts_that_do_not_exist_is_refused_and_nobody_else() {
+    fn only_senders_that_probe_many_unknown_accounts_are_suspended() {
         let (suspended, now) = (Suspensions::default(), Instant::now());
         let jid = |text: &str| Jid::parse(text).unwrap();
         let tries = |by: &str, accounts: std::ops::Range<usize>, now| {

@@ -132,7 +132,7 @@ fn message(from: &str, to: &str) -> String {
 }
 
 #[test]
-fn a_certificate_proves_a_domain_xep0178_s3() {
+fn certificate_authenticates_a_domain_xep0178_s3() {
     let mut streams = StreamPair::begin([true, true], false, STANZAS);
     assert!(streams.is_ready(), "{:?}", streams.outcome);
     streams.send_text(&message(CAPULET, MONTAGUE));
@@ -140,7 +140,7 @@ fn a_certificate_proves_a_domain_xep0178_s3() {
 }
 
 #[test]
-fn whoever_has_no_certificate_proves_himself_by_a_key_xep0220_s2() {
+fn server_without_a_certificate_authenticates_by_dialback_xep0220_s2() {
     let mut streams = StreamPair::begin([false, false], true, STANZAS);
     assert!(streams.outcome.is_empty());
     let Claim {
@@ -159,7 +159,7 @@ fn whoever_has_no_certificate_proves_himself_by_a_key_xep0220_s2() {
 }
 
 #[test]
-fn a_key_that_is_not_its_own_ends_the_stream_xep0220_s2_2_1() {
+fn invalid_dialback_key_closes_the_stream_xep0220_s2_2_1() {
     let mut streams = StreamPair::begin([false, false], true, STANZAS);
     streams.verify(Verdict::Invalid);
     let refused = &streams.outcome[0];
@@ -169,7 +169,7 @@ fn a_key_that_is_not_its_own_ends_the_stream_xep0220_s2_2_1() {
 }
 
 #[test]
-fn without_dialback_only_certificates_count() {
+fn certificate_is_required_when_dialback_is_disabled() {
     let streams = StreamPair::begin([false, true], false, STANZAS);
     assert!(
         matches!(&streams.outcome[..], [opening::Effect::Failed(_)]),
@@ -179,7 +179,7 @@ fn without_dialback_only_certificates_count() {
 }
 
 #[test]
-fn nobody_speaks_for_a_domain_that_he_has_not_proved_rfc6120_s8_1_2_2() {
+fn stanza_for_an_unauthenticated_domain_pair_is_a_stream_error_rfc6120_s8_1_2_2() {
     for (from, to, condition) in [
         ("tybalt.example", MONTAGUE, StreamCondition::InvalidFrom),
         (CAPULET, "verona.example", StreamCondition::HostUnknown),
@@ -196,7 +196,7 @@ fn nobody_speaks_for_a_domain_that_he_has_not_proved_rfc6120_s8_1_2_2() {
 }
 
 #[test]
-fn a_server_knows_its_own_keys_xep0220_s2_2_2() {
+fn authoritative_server_verifies_its_own_dialback_keys_xep0220_s2_2_2() {
     let keys = &policy(MONTAGUE, true).keys;
     let right = keys.key(CAPULET, MONTAGUE, "7");
     for (key, verdict) in [(right, Verdict::Valid), ("x".to_owned(), Verdict::Invalid)] {
@@ -214,7 +214,7 @@ fn a_server_knows_its_own_keys_xep0220_s2_2_2() {
 }
 
 #[test]
-fn what_is_wrong_with_one_pair_leaves_the_others_alone_xep0220_s2_5() {
+fn dialback_error_for_one_domain_pair_does_not_affect_others_xep0220_s2_5() {
     let mut streams = StreamPair::begin([true, true], true, STANZAS);
     for (from, to, condition) in [
         (CAPULET, "verona.example", Condition::ItemNotFound),
@@ -245,7 +245,7 @@ fn feed(stream: &mut Stream, input: &[u8]) -> (Vec<u8>, usize) {
 }
 
 #[test]
-fn a_stream_goes_both_ways_if_both_servers_want_that_xep0288_s2() {
+fn stream_is_bidirectional_if_both_servers_agree_xep0288_s2() {
     for wants_bidi in [true, false] {
         let streams = StreamPair::begin([true, true], true, Purpose::Stanzas { wants_bidi });
         let theirs = streams.stream;
@@ -313,7 +313,7 @@ fn outcomes(stream: &mut Stream, input: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_unusual_payload_costs_only_its_stanza_rfc6120_s13_12() {
+fn rejected_payload_does_not_close_the_stream_rfc6120_s13_12() {
     let attributes = |name: &str| -> String {
         let all: Vec<_> = (0..70).map(|n| format!(" {name}{n}='urn:{n}'")).collect();
         all.concat()
@@ -355,7 +355,7 @@ fn an_unusual_payload_costs_only_its_stanza_rfc6120_s13_12() {
 }
 
 #[test]
-fn an_unusual_address_costs_only_its_stanza() {
+fn rejected_address_does_not_close_the_stream() {
     let (long, huge) = ("x".repeat(1100), "x".repeat(300_000));
     for (attributes, outcome) in [
         (
@@ -382,7 +382,7 @@ fn an_unusual_address_costs_only_its_stanza() {
 }
 
 #[test]
-fn a_rejected_stanza_cannot_speak_for_another_domain_or_be_ill_formed() {
+fn spoofed_or_ill_formed_stanza_still_closes_the_stream() {
     let deep = "<a>".repeat(70) + &"</a>".repeat(70);
     for input in [
         format!("<iq type='result' id='1' from='verona.example' to='{MONTAGUE}'>{deep}</iq>"),

@@ -130,7 +130,7 @@ async fn rsm_value(alice: &mut Client, most: u8, what: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_was_acknowledged_before_a_backup_began_comes_back_with_it() {
+async fn an_online_backup_restores_all_data_acknowledged_before_it() {
     let mut server = server("").await;
     let backup = server.directory().join("backup");
     let file = backup.to_str().unwrap();
@@ -230,7 +230,7 @@ fn write_config(server: &Server, name: &str, store: &str) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_backup_leads_from_one_store_to_another_and_back() {
+async fn a_backup_migrates_data_to_redis_and_back() {
     let (mut server, redis) = (server("").await, Redis::start().unwrap());
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     tell(&mut alice, &mut 0, 50).await;
@@ -274,7 +274,7 @@ async fn a_backup_leads_from_one_store_to_another_and_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_account_comes_back_from_a_backup_once_it_is_gone() {
+async fn a_single_account_can_be_restored_after_its_deletion() {
     let mut server = server("").await;
     let backup = server.directory().join("backup");
     let file = backup.to_str().unwrap();
@@ -304,7 +304,7 @@ async fn one_account_comes_back_from_a_backup_once_it_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_backup_or_cannot_be_one_is_said_and_leaves_nothing() {
+async fn unwritable_and_invalid_backup_files_are_reported() {
     let server = server("").await;
     let backup = server.directory().join("backup");
     let file = backup.to_str().unwrap();
@@ -359,7 +359,7 @@ async fn pubsub(client: &mut Client, kind: &str, request: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rooms_and_pubsub_nodes_come_back_from_a_backup_through_both_stores() {
+async fn rooms_and_pubsub_nodes_survive_a_backup_through_both_stores() {
     const ROOM: &str = "team@conference.localhost";
     let mut server = server("").await;
     let enter =

@@ -3,7 +3,7 @@
 use rookery_testkit::{Options, Server};
 
 #[tokio::test]
-async fn a_short_chat_loses_repeats_and_reorders_nothing() {
+async fn a_short_chat_benchmark_has_no_lost_duplicate_or_reordered_message() {
     let options = Options {
         accounts: (0..4).map(|number| format!("user{number}")).collect(),
         ..Options::default()

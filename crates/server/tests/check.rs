@@ -71,7 +71,7 @@ async fn until_probed(node: &Server) {
 }
 
 #[tokio::test]
-async fn a_server_that_is_alone_has_all_metrics_also_of_what_it_does_not_do() {
+async fn a_standalone_server_exposes_metrics_of_disabled_features() {
     let options = Options {
         extra: "\n[uploads]\nenabled = false\n".to_owned(),
         ..Options::default()
@@ -84,7 +84,7 @@ async fn a_server_that_is_alone_has_all_metrics_also_of_what_it_does_not_do() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_passes_the_checks_as_long_as_it_works() {
+async fn checks_pass_on_a_healthy_cluster_and_fail_on_faults() {
     let options = Options {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["romeo".to_owned(), "juliet".to_owned()],
@@ -103,7 +103,10 @@ async fn a_cluster_passes_the_checks_as_long_as_it_works() {
     assert!(code == 0 && printed.contains(all), "{printed}");
     until_probed(&cluster.nodes[0]).await;
     let (code, printed) = check.run("metrics", &ops);
-    assert!(code == 0 && printed.contains("read from 3 nodes"), "{printed}");
+    assert!(
+        code == 0 && printed.contains("read from 3 nodes"),
+        "{printed}"
+    );
 
     let directory = tempfile::tempdir().unwrap();
     let trusted = std::mem::replace(
@@ -121,8 +124,14 @@ async fn a_cluster_passes_the_checks_as_long_as_it_works() {
     check.ca = trusted;
     check.accounts = write(&directory.path().join("list"), "romeo@localhost wrong\n");
     let (code, printed) = check.run("login", &clients[..1]);
-    assert!(code == 1 && printed.contains("romeo cannot log in"), "{printed}");
-    assert!(!printed.contains("wrong"), "it repeats the password: {printed}");
+    assert!(
+        code == 1 && printed.contains("romeo cannot log in"),
+        "{printed}"
+    );
+    assert!(
+        !printed.contains("wrong"),
+        "it repeats the password: {printed}"
+    );
 
     cluster.nodes[2].kill().unwrap();
     let check = CheckRunner::new(&cluster);

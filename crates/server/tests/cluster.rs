@@ -35,7 +35,7 @@ fn certified(authority: &Authority, directory: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_nodes_may_be_away_at_once_and_come_back_as_who_they_were() {
+async fn nodes_keep_their_identities_after_a_full_cluster_restart() {
     let mut cluster = Cluster::start(3, Options::default()).await.unwrap();
     let before: Vec<_> = cluster.nodes.iter().map(identity).collect();
     assert!(
@@ -62,7 +62,7 @@ async fn all_nodes_may_be_away_at_once_and_come_back_as_who_they_were() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_waits_for_the_others_has_started_and_is_not_ready() {
+async fn a_node_without_a_quorum_is_started_but_not_ready() {
     let mut cluster = Cluster::start(3, Options::default()).await.unwrap();
     let voters = "rookery_raft_members{role=\"voter\"}";
     cluster.nodes[0].until_metric(voters, 3.0).await.unwrap();
@@ -165,7 +165,7 @@ async fn pods_that_start_at_once_find_each_other_by_the_name_of_their_service() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_cannot_be_trusted_is_told_what_to_look_at() {
+async fn an_untrusted_node_gets_an_error_that_names_the_ca_setting() {
     let files = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [ours, theirs] = ["ours", "theirs"].map(|name| Authority::new(name).unwrap());
     let options = Options {
@@ -183,7 +183,7 @@ async fn who_cannot_be_trusted_is_told_what_to_look_at() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_of_another_cluster_or_store_and_one_with_half_a_disk_are_told_what_to_do() {
+async fn a_wrong_cluster_wrong_store_or_missing_raft_log_gives_a_helpful_error() {
     let mut verona = Cluster::start(2, Options::default()).await.unwrap();
     let mut padua = Cluster::start(1, Options::default()).await.unwrap();
     let (ours, theirs) = (identity(&verona.nodes[0]), identity(&padua.nodes[0]));

@@ -95,7 +95,7 @@ impl CommandResult {
 }
 
 #[test]
-fn generated_documents_are_what_the_program_prints() {
+fn generated_documents_match_the_command_output() {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let list = std::fs::read_to_string(repository.join("docs/generated.toml")).unwrap();
     let list: BTreeMap<String, String> = toml::from_str(&list).unwrap();
@@ -114,14 +114,14 @@ fn generated_documents_are_what_the_program_prints() {
 }
 
 #[test]
-fn a_good_configuration_is_told_so() {
+fn check_config_accepts_a_valid_configuration() {
     let workdir = WorkDir::new("[[host]]\nname = \"example.org\"\n");
     let out = workdir.run(&["check-config", "rookery.toml"]).done();
     assert_eq!(out, "rookery.toml: all is well\n");
 }
 
 #[test]
-fn a_bad_configuration_is_told_whole_with_exit_code_2() {
+fn check_config_reports_all_errors_with_exit_code_2() {
     let workdir = WorkDir::new("[listener.c2s]\nadress = []\n[log]\nlevel = 1\n");
     let err = workdir.run(&["check-config", "rookery.toml"]).failed(2);
     assert_eq!(
@@ -135,21 +135,21 @@ fn a_bad_configuration_is_told_whole_with_exit_code_2() {
 }
 
 #[test]
-fn certificates_are_part_of_the_check() {
+fn check_config_checks_certificate_files() {
     let workdir = WorkDir::new("[tls]\ncertificate = \"none.pem\"\nkey = \"none.key\"\n");
     let err = workdir.run(&["check-config", "rookery.toml"]).failed(2);
     assert!(err.contains("none.pem"), "{err}");
 }
 
 #[test]
-fn what_a_collector_of_traces_wants_to_see_is_part_of_the_check() {
+fn check_config_checks_the_tracing_headers_file() {
     let workdir = WorkDir::new("[tracing]\nenabled = true\nheaders_file = \"none\"\n");
     let err = workdir.run(&["check-config", "rookery.toml"]).failed(2);
     assert!(err.contains("tracing.headers_file: none"), "{err}");
 }
 
 #[test]
-fn a_file_that_is_not_there_is_named() {
+fn a_missing_configuration_file_is_named_in_the_error() {
     let workdir = WorkDir::new("");
     let err = workdir
         .run(&["--config", "nowhere.toml", "user", "list"])
@@ -173,14 +173,14 @@ fn the_help_documents_the_exit_codes() {
 }
 
 #[test]
-fn the_version_says_what_the_program_is_made_from() {
+fn the_version_includes_revision_and_compiler() {
     let out = WorkDir::new("").run(&["version"]).done();
     let version = concat!("rookery ", env!("CARGO_PKG_VERSION"), " (revision ");
     assert!(out.starts_with(version) && out.contains("rustc"), "{out}");
 }
 
 #[test]
-fn the_example_is_a_configuration() {
+fn the_example_configuration_is_valid() {
     let workdir = WorkDir::new("");
     let example = workdir.run(&["config", "example"]).done();
     std::fs::write(workdir.path().join("example.toml"), example).unwrap();
@@ -188,11 +188,16 @@ fn the_example_is_a_configuration() {
 }
 
 #[test]
-fn documents_are_printed_without_leaving_anything_behind() {
+fn printing_documents_creates_no_files() {
     let workdir = WorkDir::new("");
     let standards = workdir.run(&["docs", "support"]).done();
     assert!(standards.contains("RFC 6120"), "{standards}");
-    assert!(workdir.run(&["docs", "doap"]).done().contains("SupportedXep"));
+    assert!(
+        workdir
+            .run(&["docs", "doap"])
+            .done()
+            .contains("SupportedXep")
+    );
     let metrics = workdir.run(&["metrics", "list", "--format", "json"]).done();
     assert!(metrics.contains("\"name\": \"rookery_ready\""), "{metrics}");
     let reference = workdir.run(&["metrics", "reference"]).done();
@@ -208,7 +213,7 @@ fn documents_are_printed_without_leaving_anything_behind() {
 }
 
 #[test]
-fn accounts_live_in_the_store_when_no_server_runs() {
+fn user_commands_work_without_a_running_server() {
     let workdir = WorkDir::with_fast_hashing();
     let add = ["user", "add", "alice@localhost", "--password", "one"];
     assert_eq!(workdir.run(&add).done(), "alice@localhost created\n");
@@ -238,7 +243,7 @@ fn accounts_live_in_the_store_when_no_server_runs() {
 }
 
 #[test]
-fn what_can_be_no_account_is_refused_with_exit_code_3() {
+fn invalid_accounts_are_refused_with_exit_code_3() {
     let workdir = WorkDir::with_fast_hashing();
     let add = |jid| workdir.run(&["user", "add", jid, "--password", "one"]);
     assert!(add("alice").failed(3).contains("no part before an @"));
@@ -305,7 +310,7 @@ fn two_thousand_accounts_are_imported_in_one_go() {
 }
 
 #[test]
-fn an_address_that_is_taken_is_named_with_its_key() {
+fn an_address_in_use_is_reported_with_its_setting() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let address = taken.local_addr().unwrap();
     let workdir = WorkDir::new(&format!("[listener.c2s]\naddress = [\"{address}\"]\n"));

@@ -43,7 +43,7 @@ fn outcome(output: Output) -> (i32, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_table_as_excel_saves_it_makes_accounts_that_can_log_in() {
+async fn accounts_imported_from_an_excel_export_can_log_in() {
     let server = Server::start(Options::default()).await.unwrap();
     let password = "say \"hi\", Grüße";
     let quoted = password.replace('"', "\"\"");
@@ -66,7 +66,7 @@ async fn a_table_as_excel_saves_it_makes_accounts_that_can_log_in() {
 }
 
 #[test]
-fn what_is_refused_is_told_by_its_line_and_never_by_its_text() {
+fn import_errors_give_line_numbers_but_never_line_content() {
     let workdir = workdir();
     let list = "hunter2 a@localhost\nhunter2@hunter2 a@localhost\na@localhost \"hunter2\"\n\
                 b@localhost,hunter2,hunter2\nc@localhost,\"hunter2\nhunter2\nhunter2@localhost/hunter2 x\n\
@@ -85,7 +85,7 @@ fn what_is_refused_is_told_by_its_line_and_never_by_its_text() {
 }
 
 #[test]
-fn a_password_in_the_wrong_place_is_not_repeated() {
+fn a_misplaced_password_argument_is_not_echoed() {
     let workdir = workdir();
     let add = ["user", "add", "a@localhost", "hunter2"];
     let (code, out, err) = outcome(command(workdir.path(), &add).output().unwrap());
@@ -97,7 +97,7 @@ fn a_password_in_the_wrong_place_is_not_repeated() {
 }
 
 #[test]
-fn a_file_in_another_encoding_is_refused_until_it_is_named() {
+fn importing_a_non_utf8_file_needs_the_encoding_option() {
     let workdir = workdir();
     let list = b"anna@localhost Gr\xfc\xdfe\r\n";
     let import = |more: &[&str]| {
@@ -116,7 +116,7 @@ fn a_file_in_another_encoding_is_refused_until_it_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_import_stops_at_a_full_disk_and_goes_on_when_there_is_room() {
+async fn an_import_stops_on_a_full_disk_and_can_be_resumed() {
     let disk = Disk::new().unwrap();
     let options = Options {
         accounts: vec!["a".to_owned()],
@@ -151,7 +151,7 @@ async fn an_import_stops_at_a_full_disk_and_goes_on_when_there_is_room() {
 }
 
 #[test]
-fn a_check_without_a_file_is_of_what_the_server_would_read() {
+fn check_config_defaults_to_the_servers_file_and_environment() {
     let workdir = workdir();
     let check = || outcome(command(workdir.path(), &["check-config"]).output().unwrap());
     assert_eq!(check().1, "rookery.toml: all is well\n");
@@ -174,7 +174,7 @@ fn a_check_without_a_file_is_of_what_the_server_would_read() {
 }
 
 #[test]
-fn what_a_command_makes_belongs_to_whom_the_data_belongs() {
+fn new_files_get_the_owner_of_the_data_directory() {
     let workdir = workdir();
     let data = workdir.path().join("data");
     std::fs::create_dir(&data).unwrap();
@@ -205,7 +205,7 @@ fn what_a_command_makes_belongs_to_whom_the_data_belongs() {
 }
 
 #[test]
-fn the_readme_leads_to_a_server() {
+fn the_readme_quick_start_works() {
     let readme = include_str!("../../../README.md");
     let (_, run_it) = readme.split_once("## Run it").unwrap();
     let blocks: Vec<&str> = run_it.split("```").skip(1).step_by(2).collect();

@@ -79,7 +79,7 @@ async fn wait(client: &mut Client, id: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_metrics_tell_what_two_clients_have_done() {
+async fn metrics_reflect_the_activity_of_two_clients() {
     let server = server(&["alice", "bob", "carol"]).await;
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let mut bob = server.log_in("bob", "desk").await.unwrap();
@@ -119,7 +119,7 @@ async fn the_metrics_tell_what_two_clients_have_done() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_login_that_its_client_gives_up_is_counted() {
+async fn an_abandoned_login_is_counted_as_a_timeout() {
     let options = Options {
         extra: "\n[stream]\nnegotiation_timeout_seconds = 5\nclose_timeout_seconds = 1\n"
             .to_owned(),
@@ -223,7 +223,10 @@ async fn exposed(server: &Server) -> BTreeMap<String, ExposedFamily> {
     let families = checked(&text);
     let series: usize = families.values().map(|family| family.series.len()).sum();
     let gauge_line = format!("rookery_metrics_series {series}\n");
-    assert!(text.contains(&gauge_line), "the series gauge is not {series}");
+    assert!(
+        text.contains(&gauge_line),
+        "the series gauge is not {series}"
+    );
     assert!(series < MAX_SERIES, "{series} series are too many");
     families
 }
@@ -241,7 +244,7 @@ fn listed(labels: &str) -> impl Iterator<Item = String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_series_of_the_reference_exists_before_anything_happens() {
+async fn every_documented_series_exists_from_startup() {
     let mut families = exposed(&server(&[]).await).await;
     let cluster = Cluster::start(2, options(&[])).await.unwrap();
     let knows_the_other = "rookery_cluster_peer_state";
@@ -289,7 +292,7 @@ async fn every_series_of_the_reference_exists_before_anything_happens() {
 }
 
 #[test]
-fn what_operators_are_told_to_watch_exists() {
+fn metrics_named_in_the_operations_docs_exist() {
     let page = |name: &str| {
         let pages = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations");
         std::fs::read_to_string(pages.join(name)).unwrap()

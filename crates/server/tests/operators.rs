@@ -66,7 +66,7 @@ fn options() -> Options {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_see_the_cluster_and_change_who_leads_and_who_serves() {
+async fn operators_can_inspect_the_cluster_transfer_leadership_and_drain_nodes() {
     let cluster = Cluster::start(3, options()).await.unwrap();
     let [first, second, third] = cluster.nodes.as_slice() else {
         return;
@@ -100,7 +100,7 @@ async fn operators_see_the_cluster_and_change_who_leads_and_who_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_node_is_taken_out_and_the_majority_is_never_given_away() {
+async fn decommissioning_removes_a_dead_node_and_never_loses_the_quorum() {
     let mut cluster = Cluster::start(3, options()).await.unwrap();
     until_done(&cluster.nodes[0], &["cluster", "check"]).await;
     let ids = node_ids(&cluster.nodes[0]);
@@ -142,7 +142,7 @@ async fn until_one_votes(server: &Server) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_alone_says_so() {
+async fn cluster_commands_report_a_standalone_or_stopped_server() {
     let server = Server::start(Options::default()).await.unwrap();
     let message = refused(&server, &["cluster", "status"]);
     assert!(message.contains("this server is standalone"), "{message}");

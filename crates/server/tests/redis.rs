@@ -11,7 +11,7 @@ fn options(redis: &Redis) -> Options {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accounts_and_messages_are_in_redis_when_the_server_comes_back() {
+async fn accounts_and_messages_in_redis_survive_a_server_restart() {
     let redis = Redis::start().unwrap();
     let mut server = Server::start(options(&redis)).await.unwrap();
     let mut alice = server.log_in("alice", "phone").await.unwrap();

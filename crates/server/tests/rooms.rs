@@ -21,7 +21,7 @@ fn done(server: &Server, arguments: &[&str]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_make_a_room_look_after_it_and_end_it() {
+async fn operators_can_create_moderate_and_destroy_a_room() {
     let options = Options {
         extra: "\n[auth]\niterations = 4096\n".to_owned(),
         accounts: vec!["romeo".to_owned()],

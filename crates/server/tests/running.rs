@@ -33,7 +33,7 @@ fn run(server: &Server, arguments: &[&str]) -> (i32, String, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_running_server_is_asked_whether_it_is_ready() {
+async fn check_ready_reports_the_servers_readiness() {
     let mut server = server(&[]).await;
     let (code, out, err) = run(&server, &["check", "ready"]);
     assert_eq!((code, out.as_str()), (0, "ready\n"), "{err}");
@@ -66,7 +66,7 @@ async fn an_account_made_while_the_server_runs_can_log_in() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_password_and_removal_end_the_sessions_s4_9_3_12() {
+async fn a_password_change_or_deletion_closes_the_sessions_s4_9_3_12() {
     let server = server(&["alice", "bob"]).await;
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let mut bob = server.log_in("bob", "phone").await.unwrap();
@@ -90,7 +90,7 @@ async fn another_password_and_removal_end_the_sessions_s4_9_3_12() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_is_told_to_clients_and_nothing_is_left_s4_9_3_18() {
+async fn shutdown_notifies_clients_and_removes_the_admin_socket_s4_9_3_18() {
     let mut server = server(&["alice"]).await;
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     let socket = server.directory().join("data/admin.sock");
@@ -125,7 +125,7 @@ async fn with_grace_period(grace: &str) -> Server {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_about_to_end_is_not_ready_and_lets_clients_in_for_a_while() {
+async fn during_the_grace_period_the_server_is_unready_but_accepts_logins() {
     let mut server = with_grace_period("300").await;
     server.signal("TERM").unwrap();
     while server.get("/readyz").await.unwrap().0 == 200 {}
@@ -136,7 +136,7 @@ async fn a_server_that_is_about_to_end_is_not_ready_and_lets_clients_in_for_a_wh
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_lets_clients_in_for_a_while_ends_after_it() {
+async fn the_server_exits_after_the_grace_period() {
     let mut server = with_grace_period("1").await;
     let start = Instant::now();
     let status = server.terminate().await.unwrap();
@@ -145,7 +145,7 @@ async fn a_server_that_lets_clients_in_for_a_while_ends_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_sent_before_the_end_is_there_after_it() {
+async fn messages_sent_before_shutdown_survive_a_restart() {
     let mut server = server(&["alice", "bob"]).await;
     let mut alice = server.log_in("alice", "phone").await.unwrap();
     for number in 0..500 {
@@ -176,7 +176,7 @@ async fn what_was_sent_before_the_end_is_there_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_signal_ends_at_once() {
+async fn a_second_signal_stops_the_server_immediately() {
     let mut server = server(&["alice"]).await;
     // The client does not close its stream, so the server waits for it.
     let _alice = server.log_in("alice", "phone").await.unwrap();
@@ -245,7 +245,7 @@ async fn a_second_server_on_the_same_data_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_store_whose_server_does_not_answer_is_named() {
+async fn a_missing_admin_socket_of_a_running_server_is_reported() {
     let server = server(&[]).await;
     std::fs::remove_file(server.directory().join("data/admin.sock")).unwrap();
     let (code, _, err) = run(&server, &["user", "list"]);
@@ -307,7 +307,7 @@ impl UnconfiguredServer {
 }
 
 #[test]
-fn a_newcomer_is_told_how_to_connect_and_keeps_the_accounts() {
+fn an_unconfigured_server_prints_login_details_and_keeps_its_accounts() {
     let first = UnconfiguredServer::start();
     let text = first.printed.join("\n");
     let data = first.directory.path().join("rookery-data");

@@ -64,7 +64,10 @@ impl SecretsDir {
 
 #[track_caller]
 fn assert_no_secret(printed: &str, about: &str) {
-    assert!(!contains_secret(printed), "{about}\nleaks a secret in\n{printed}");
+    assert!(
+        !contains_secret(printed),
+        "{about}\nleaks a secret in\n{printed}"
+    );
 }
 
 /// Whether a text contains a marker, literally or as a list of bytes.
@@ -121,7 +124,7 @@ fn a_secret_in_the_configuration_is_not_shown_however_it_is_written() {
 }
 
 #[test]
-fn a_password_in_an_address_of_redis_is_not_shown() {
+fn a_password_in_a_redis_url_is_not_shown() {
     let workdir = SecretsDir::new();
     for url in [
         format!("redis://user:{SECRET}@127.0.0.1"),
@@ -167,9 +170,10 @@ fn broken(secret: &str) -> [String; 5] {
 }
 
 #[test]
-fn a_file_with_a_secret_is_not_shown_wherever_it_is_named() {
+fn the_content_of_a_secret_file_is_never_shown() {
     let workdir = SecretsDir::new();
-    let key = format!("-----BEGIN PRIVATE KEY-----\n{SECRET}\n{SECRET}\n-----END PRIVATE KEY-----\n");
+    let key =
+        format!("-----BEGIN PRIVATE KEY-----\n{SECRET}\n{SECRET}\n-----END PRIVATE KEY-----\n");
     let redis = "[store]\nkind = \"redis\"\n[store.redis]\nurls = [\"rediss://127.0.0.1:1\"]\n";
     let cluster = format!("[cluster]\nlisten = \"127.0.0.1:0\"\n{redis}[cluster.tls]\n");
     let tls = "certificate = \"CERTIFICATE\"\nkey = \"KEY\"\n";
@@ -226,7 +230,7 @@ fn passwords_of_accounts_are_not_shown() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reload_does_not_log_what_it_cannot_read() {
+async fn a_failed_reload_logs_no_secrets() {
     let workdir = SecretsDir::new();
     let path = |name| workdir.folder.path().join(name).display().to_string();
     let options = Options {
@@ -270,7 +274,7 @@ async fn until_logged(server: &Server, words: &str, times: usize) {
 
 /// `Debug` output can easily end up in a log.
 #[test]
-fn the_configuration_does_not_show_its_secrets_to_programmers() {
+fn debug_output_of_the_configuration_hides_secrets() {
     let text = format!("[[component]]\nname = \"irc.localhost\"\nsecret = \"{SECRET}\"\n");
     let config = rookery_server::config::parse("rookery.toml", &text, &[]).unwrap();
     assert_no_secret(&format!("{config:?}"), &text);

@@ -49,7 +49,7 @@ fn differences(server: &Server) -> (i32, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_signal_changes_limits_of_living_sessions_and_a_bad_file_changes_nothing() {
+async fn a_reload_applies_limits_to_live_sessions_and_ignores_an_invalid_file() {
     let server = server().await;
     let file = server.directory().join("rookery.toml");
     let usual = fs::read_to_string(&file).unwrap();
@@ -80,7 +80,7 @@ async fn a_signal_changes_limits_of_living_sessions_and_a_bad_file_changes_nothi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_log_has_the_level_that_the_file_says_now() {
+async fn a_reload_changes_the_log_level() {
     let server = server().await;
     let file = server.directory().join("rookery.toml");
     let usual = fs::read_to_string(&file).unwrap();
@@ -101,7 +101,7 @@ fn publish(directory: &Path, version: &str, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_swap_of_a_kubernetes_volume_is_followed_and_what_needs_a_restart_is_named() {
+async fn a_kubernetes_volume_update_is_reloaded_and_pending_restarts_are_reported() {
     let server = server().await;
     let directory = server.directory();
     let usual = fs::read_to_string(directory.join("rookery.toml")).unwrap();

@@ -7,7 +7,7 @@ use std::process::Command;
 use rookery_testkit::{Options, Server};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn too_few_files_are_told_and_the_store_keeps_its_own() {
+async fn a_low_open_file_limit_is_logged_and_reserves_files_for_the_store() {
     let options = Options {
         extra: "[auth]\niterations = 4096\n[limits]\nunauthenticated_per_address = 10000\n"
             .to_owned(),
@@ -53,7 +53,7 @@ fn allocator(setting: &str, variable: &str) -> Option<String> {
 }
 
 #[test]
-fn the_allocator_is_set_in_the_program_and_by_a_variable() {
+fn allocator_settings_are_built_in_and_can_be_overridden() {
     let read = |setting, variable| allocator(setting, variable).unwrap();
     assert_eq!(read("dirty_decay_ms", ""), "1000");
     assert_eq!(read("tcache_nslots_small_max", ""), "64");

@@ -170,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_out_of_bounds_are_named() {
+    fn an_out_of_range_value_is_reported_with_its_key() {
         assert_eq!(Config::default().validate(), Ok(()));
         let config = Config {
             resume_timeout_seconds: MAX_TIMEOUT_SECONDS + 1,
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_for_an_inactive_client_is_at_most_half_of_what_may_be_unread() {
+    fn the_csi_buffer_is_at_most_half_of_the_outgoing_limit() {
         let with = |max_outgoing_bytes| {
             let config = Config {
                 max_outgoing_bytes,

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_and_type_has_its_place() {
+    fn each_stanza_kind_and_type_has_its_own_index() {
         for (place, traffic) in Traffic::all().into_iter().enumerate() {
             assert_eq!(traffic.index(), place, "{traffic:?}");
         }

@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_first_answer_passes_also_after_a_move() {
+    fn duplicate_iq_replies_are_dropped_even_after_a_session_move() {
         let mut requests = asked(&["a"]);
         assert!(!requests.is_duplicate(&iq(IqType::Error, "a", Some("romeo@example.com"))));
         let mut moved = RecentRequests::from_numbers(&requests.to_numbers());

@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_of_a_room_comes_once_and_again_only_as_a_part_of_the_past() {
+    fn a_duplicate_room_message_is_dropped_unless_it_is_history() {
         let room = BareJid::parse("cave@rooms.example").unwrap();
         let message = |row| {
             let mut message = Stanza::message(MessageType::Groupchat).with_from(room.to_jid());

@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_requests_are_needed_in_any_order() {
+    fn room_push_needs_both_enable_and_join_in_any_order() {
         let enable = Stanza::iq(IqType::Set, "e").with_payload(Element::new("enable", PUSH));
         let presence = Stanza::presence(PresenceType::Available);
         let join = presence.clone().with_payload(Element::new("x", MUC));

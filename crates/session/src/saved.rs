@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn what_its_home_knows_and_its_client_has_not_confirmed_comes_along() {
+    fn home_state_and_unconfirmed_rows_are_saved_with_the_session() {
         let session = SavedSession {
             state: Bytes::from_static(b"known"),
             positions: LogPositions {
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_resumed_is_no_session_that_waits() {
+    fn a_record_of_a_non_resumable_session_is_refused() {
         let mut connected = saved(0, None);
         connected.management = StreamManagement::default();
         assert!(SavedSession::from_record(&connected.to_record()).is_err());
@@ -280,7 +280,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read_again(messages in 0_u64..20, waiting in prop::option::of(0_usize..20)) {
+        fn saved_sessions_round_trip(messages in 0_u64..20, waiting in prop::option::of(0_usize..20)) {
             let record = saved(messages, waiting).to_record();
             let read = SavedSession::from_record(&record).unwrap();
             prop_assert_eq!(read.to_record(), record);
@@ -288,7 +288,7 @@ mod tests {
         }
 
         #[test]
-        fn damage_is_an_error_or_another_session(place in 0..GOLDEN.len(), byte: u8) {
+        fn a_corrupt_record_fails_to_decode_or_round_trips(place in 0..GOLDEN.len(), byte: u8) {
             let mut damaged = GOLDEN.to_vec();
             damaged[place] = byte;
             if let Ok(read) = SavedSession::from_record(&damaged) {

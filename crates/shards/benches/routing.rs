@@ -117,7 +117,13 @@ impl BenchRouter {
     }
 
     /// Sends a batch and waits until all of it has arrived.
-    fn send(&self, from: &SessionKey, batch: Vec<Stanza>, port: &CountingPort, credit: &Arc<Credit>) {
+    fn send(
+        &self,
+        from: &SessionKey,
+        batch: Vec<Stanza>,
+        port: &CountingPort,
+        credit: &Arc<Credit>,
+    ) {
         let goal = port.stanzas.load(Ordering::Relaxed) + batch.len();
         let permit = credit.take(
             Load {

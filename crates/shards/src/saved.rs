@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_of_somebody_else_is_refused() {
+    fn a_saved_session_of_another_account_is_refused() {
         let mut wrong = romeo();
         wrong.account = BareJid::parse("juliet@example.org").unwrap();
         let error = SavedAccount::from_record(&wrong.to_record()).unwrap_err();

@@ -353,7 +353,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_found_by_their_lengths_and_a_part_of_one_is_none() {
+    fn records_are_length_prefixed_and_a_truncated_one_is_not_returned() {
         let contents = b"\0\0\0\0\0\0\0\x03one\0\0\0\0\0\0\0\x03tw";
         let mut records = Records(Bytes::from_static(contents));
         assert_eq!(records.record().unwrap(), b"one"[..]);

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_has_one_text() {
+    fn client_id_has_exactly_one_text_form() {
         for id in [0, 1, u128::MAX, 0x0123_4567_89ab_cdef] {
             let id = ClientId::new(u128::to_be_bytes(id));
             assert_eq!(id.to_string().parse(), Ok(id));

@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_else_is_refused() {
+    fn malformed_timestamps_are_rejected() {
         for text in [
             "",
             "T",
@@ -174,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn times_out_of_range_are_moved_to_the_nearest() {
+    fn out_of_range_times_are_clamped() {
         assert_eq!(format(i64::MIN), "0000-01-01T00:00:00Z");
         assert_eq!(format(i64::MAX), "9999-12-31T23:59:59.999Z");
     }
 
     proptest! {
         #[test]
-        fn every_time_comes_back(unix_ms in FIRST..=LAST) {
+        fn timestamps_round_trip(unix_ms in FIRST..=LAST) {
             prop_assert_eq!(parse(&format(unix_ms)), Some(unix_ms));
         }
 
@@ -196,7 +196,7 @@ mod tests {
         }
 
         #[test]
-        fn no_text_panics(text in ".*") {
+        fn parsing_arbitrary_text_does_not_panic(text in ".*") {
             let _read = parse(&text);
         }
     }

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_says_the_same_much_later_means_it() {
+    fn identical_content_much_later_is_not_a_duplicate() {
         let (by_content, by_count) = (
             IngressId::of_content(7, 0),
             IngressId {

@@ -100,14 +100,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_tells_its_time() {
+    fn row_id_exposes_its_time_and_salt() {
         let id = RowId::next(None, 1_700_000_000_000, 7);
         assert_eq!(id.time(), 1_700_000_000_000);
         assert_eq!(id.salt(), 7);
     }
 
     #[test]
-    fn what_is_not_an_id_is_refused() {
+    fn malformed_row_ids_are_rejected() {
         let id = RowId::next(None, 1_700_000_000_000, u64::MAX).to_string();
         let rest: String = id.chars().skip(1).collect();
         for text in ["", "0", &id.to_uppercase(), &rest, &format!("+{rest}")] {
@@ -117,7 +117,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ids_rise_under_any_clock(clock in prop::collection::vec((any::<u64>(), any::<u64>()), 1..100)) {
+        fn row_ids_increase_whatever_the_clock_does(clock in prop::collection::vec((any::<u64>(), any::<u64>()), 1..100)) {
             let mut last = None;
             for (now, salt) in clock {
                 let id = RowId::next(last, now, salt);
@@ -129,7 +129,7 @@ mod tests {
         }
 
         #[test]
-        fn ids_and_their_texts_are_equal_and_sort_alike(one: (u64, u64), other: (u64, u64)) {
+        fn row_ids_round_trip_and_sort_like_their_text(one: (u64, u64), other: (u64, u64)) {
             let (one, other) = (RowId::from_halves(one.0, one.1), RowId::from_halves(other.0, other.1));
             prop_assert_eq!(one.to_string().parse(), Ok(one));
             prop_assert_eq!(one.cmp(&other), one.to_string().cmp(&other.to_string()));

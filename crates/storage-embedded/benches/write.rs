@@ -1,8 +1,5 @@
 //! Benchmark of sequential record writes, concurrent writes that share a sync, and reads.
-#![expect(
-    clippy::expect_used,
-    reason = "a benchmark aborts if its setup fails"
-)]
+#![expect(clippy::expect_used, reason = "a benchmark aborts if its setup fails")]
 
 use std::sync::Arc;
 

@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn messages_of_an_earlier_version_are_owed_in_order_and_once() {
+    async fn legacy_offline_messages_are_migrated_once_and_in_order() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store");
         let (store, log) = (earlier_store(&path), MemoryLog::new());
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_was_moved_before_a_crash_is_not_moved_again() {
+    async fn a_crash_during_migration_duplicates_no_message() {
         let directory = tempfile::tempdir().unwrap();
         let store = earlier_store(&directory.path().join("store"));
         let log = MemoryLog::new();

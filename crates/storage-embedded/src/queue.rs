@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_refuses_by_name_and_a_closed_one_is_drained() {
+    fn a_full_queue_rejects_jobs_and_a_closed_queue_drains() {
         let (queue, jobs, waiting) = queue(2);
         assert_eq!(queue.submit(1), Ok(()));
         assert_eq!(queue.submit(2), Ok(()));
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn threads_that_sleep_are_woken_by_jobs_and_by_the_end() {
+    fn idle_workers_wake_for_new_jobs_and_on_close() {
         let (queue, jobs, _) = queue(1000);
         let threads: Vec<_> = (0..4)
             .map(|_| jobs.clone())
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_waited_for_longer_than_patience_lasts() {
+    fn waiting_for_a_job_times_out() {
         let (queue, jobs, _) = queue(1);
         assert_eq!(
             jobs.next_within(Duration::from_millis(1)),
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn work_that_nobody_will_do_is_dropped_and_more_is_refused() {
+    fn dropping_the_last_receiver_drops_jobs_and_closes_the_queue() {
         let waiting = Registry::new().gauge("store_queue_operations", "Queued jobs.");
         let (queue, jobs) = Queue::new("writer", 2, waiting);
         let job = Arc::new(());

@@ -243,7 +243,7 @@ mod tests {
     use crate::{Config, EmbeddedStore};
 
     #[tokio::test]
-    async fn a_write_that_fails_takes_no_other_of_its_batch_with_it() {
+    async fn a_failed_write_does_not_fail_the_rest_of_its_batch() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("store.db");
         let store = EmbeddedStore::open(&path, &Config::default(), &Registry::new()).unwrap();

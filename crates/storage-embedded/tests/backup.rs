@@ -133,7 +133,7 @@ fn constant_compaction() -> LogConfig {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whatever_was_confirmed_is_read_while_the_log_is_written_trimmed_and_moved() {
+async fn export_reads_all_rows_during_appends_retention_and_compaction() {
     let fixture = StoreWithReader::open(&constant_compaction());
     let mut ids = Vec::new();
     for round in 0..30 {
@@ -165,7 +165,7 @@ async fn whatever_was_confirmed_is_read_while_the_log_is_written_trimmed_and_mov
 }
 
 #[tokio::test]
-async fn whatever_was_confirmed_before_a_crash_is_read() {
+async fn export_reads_all_rows_acknowledged_before_a_crash() {
     // By default the index lags by several seconds.
     let fixture = StoreWithReader::open(&LogConfig::default());
     let mut ids = fill(&fixture.log, 0..50).await;
@@ -189,7 +189,7 @@ async fn whatever_was_confirmed_before_a_crash_is_read() {
 }
 
 #[tokio::test]
-async fn damage_that_confirmed_messages_lie_behind_is_no_end() {
+async fn export_reports_damage_before_acknowledged_messages() {
     let fixture = StoreWithReader::open(&LogConfig::default());
     for mark in 0..5 {
         fill(&fixture.log, mark..mark + 1).await;
@@ -211,7 +211,7 @@ async fn damage_that_confirmed_messages_lie_behind_is_no_end() {
 }
 
 #[tokio::test]
-async fn a_store_that_is_not_there_is_not_made() {
+async fn export_does_not_create_a_missing_store() {
     let folder = tempfile::tempdir().unwrap();
     let error = read(folder.path()).unwrap_err();
     assert!(matches!(error, FilesError::Missing(_)), "{error}");

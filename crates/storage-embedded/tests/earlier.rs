@@ -94,11 +94,11 @@ async fn assert_complete(text: &str, last: &[&str]) {
 }
 
 #[tokio::test]
-async fn a_store_that_an_earlier_version_has_closed_is_all_there() {
+async fn a_store_closed_by_an_earlier_version_opens_with_all_data() {
     assert_complete(include_str!("earlier/stopped.hex"), &[]).await;
 }
 
 #[tokio::test]
-async fn a_store_of_an_earlier_version_that_was_killed_is_all_there() {
+async fn a_store_of_a_killed_earlier_version_opens_with_all_data() {
     assert_complete(include_str!("earlier/killed.hex"), &["the last"]).await;
 }

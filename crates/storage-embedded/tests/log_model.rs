@@ -69,13 +69,16 @@ fn step() -> impl Strategy<Value = LogOperation> {
         0..60_u64,
         prop_oneof![5 => 0..3_i64, 1 => -20..0_i64],
     );
-    let append = append.prop_map(|(accounts, with, purpose, count, clock_step)| LogOperation::Append {
-        accounts,
-        with,
-        purpose,
-        count,
-        clock_step,
-    });
+    let append =
+        append.prop_map(
+            |(accounts, with, purpose, count, clock_step)| LogOperation::Append {
+                accounts,
+                with,
+                purpose,
+                count,
+                clock_step,
+            },
+        );
     let rows = prop::collection::vec(any::<usize>(), 0..4);
     let retention = (0..40_u64, 1..20_usize, 0..40_u64).prop_map(|(age, rows, owed)| Retention {
         now: 0,
@@ -368,7 +371,7 @@ impl LogAndModel {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
     #[test]
-    fn the_log_says_what_its_model_says(
+    fn the_embedded_log_matches_the_in_memory_model(
         steps in prop::collection::vec(step(), 1..60),
         is_indexed_at_once: bool,
     ) {

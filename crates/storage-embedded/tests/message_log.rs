@@ -145,7 +145,7 @@ fn ids(rows: &[Row]) -> Vec<RowId> {
 }
 
 #[tokio::test]
-async fn a_log_that_is_opened_again_is_what_it_was() {
+async fn a_reopened_log_keeps_its_state() {
     let mut log = TempLog::open(&LogConfig::default());
     let both = Purpose::Both(vec!["balcony".to_owned()]);
     let archived = fill(&log, 0..100).await;
@@ -180,7 +180,7 @@ async fn a_log_that_is_opened_again_is_what_it_was() {
 }
 
 #[tokio::test]
-async fn an_index_that_is_gone_is_made_again_from_the_log() {
+async fn a_missing_index_is_rebuilt_from_the_log() {
     let mut log = TempLog::open(&small_segments());
     fill(&log, 0..500).await;
     let delivered = add(&log, 500, Purpose::Both(Vec::new())).await;
@@ -208,7 +208,7 @@ fn remove_index(folder: &Path) {
 }
 
 #[tokio::test]
-async fn an_index_that_is_made_again_knows_what_given_up_segments_said() {
+async fn a_rebuilt_index_keeps_epochs_and_erasures_of_deleted_segments() {
     let mut log = TempLog::open(&small_segments());
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
@@ -239,7 +239,7 @@ async fn an_index_that_is_made_again_knows_what_given_up_segments_said() {
 }
 
 #[tokio::test]
-async fn an_index_that_is_made_again_has_nothing_of_an_erased_log_but_of_the_one_after_it() {
+async fn a_rebuilt_index_has_only_rows_appended_after_an_erasure() {
     let mut log = TempLog::open(&small_segments());
     let juliet = BareJid::parse("juliet@capulet.example").unwrap();
     // One row prevents deletion of the first segment; many rows also prevent its compaction.
@@ -270,7 +270,7 @@ async fn an_index_that_is_made_again_has_nothing_of_an_erased_log_but_of_the_one
 }
 
 #[tokio::test]
-async fn a_segment_that_is_missing_is_named_at_the_start() {
+async fn a_missing_segment_is_reported_at_startup() {
     let log = TempLog::open(&LogConfig::default());
     fill(&log, 0..10).await;
     log.close().await;
@@ -285,7 +285,7 @@ async fn a_segment_that_is_missing_is_named_at_the_start() {
 }
 
 #[tokio::test]
-async fn a_log_is_open_once() {
+async fn an_open_log_cannot_be_opened_again() {
     let log = TempLog::open(&LogConfig::default());
     let error = open(log.folder.path(), &LogConfig::default()).unwrap_err();
     assert!(matches!(error, OpenError::InUse { .. }), "{error}");
@@ -294,7 +294,7 @@ async fn a_log_is_open_once() {
 }
 
 #[tokio::test]
-async fn a_closed_log_refuses_what_comes_later() {
+async fn a_closed_log_rejects_operations() {
     let log = TempLog::open(&LogConfig::default());
     log.close().await;
     log.close().await;
@@ -305,7 +305,7 @@ async fn a_closed_log_refuses_what_comes_later() {
 }
 
 #[tokio::test]
-async fn who_finds_no_room_waits_and_nobody_overtakes() {
+async fn appends_wait_in_order_when_the_queue_is_full() {
     let config = LogConfig {
         queue: NonZeroUsize::new(3).unwrap(),
         queue_bytes: NonZeroU32::new(2000).unwrap(),
@@ -330,7 +330,7 @@ async fn who_finds_no_room_waits_and_nobody_overtakes() {
 }
 
 #[tokio::test]
-async fn a_damaged_record_costs_only_itself() {
+async fn a_damaged_record_does_not_affect_other_rows() {
     let mut log = TempLog::open(&LogConfig::default());
     let rows = fill(&log, 0..3).await;
     log.reopen(|folder| {
@@ -355,7 +355,7 @@ async fn a_damaged_record_costs_only_itself() {
 }
 
 #[tokio::test]
-async fn a_damaged_record_that_is_owed_holds_up_nothing() {
+async fn a_damaged_owed_row_does_not_block_delivery() {
     let mut log = TempLog::open(&LogConfig::default());
     let mut rows = Vec::new();
     for mark in 0..3 {
@@ -455,7 +455,7 @@ async fn until(condition: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn what_retention_has_removed_gives_its_room_back() {
+async fn retention_frees_disk_space() {
     let mut log = TempLog::open(&small_segments());
     let waiting = add(&log, 0, Purpose::Both(Vec::new())).await;
     fill(&log, 1..1000).await;
@@ -479,7 +479,7 @@ async fn what_retention_has_removed_gives_its_room_back() {
 }
 
 #[tokio::test]
-async fn an_erased_log_gives_its_room_back() {
+async fn erasing_a_log_frees_disk_space() {
     let log = TempLog::open(&small_segments());
     fill(&log, 0..1000).await;
     log.erase(&romeo()).await.unwrap();
@@ -499,7 +499,7 @@ fn is_on_disk(folder: &Path, text: &str) -> bool {
 }
 
 #[tokio::test]
-async fn the_texts_of_an_erased_log_leave_the_disk_but_for_what_others_have() {
+async fn erasing_a_log_wipes_payloads_that_no_other_account_shares() {
     let mut log = TempLog::open(&small_segments());
     let nurse = BareJid::parse("nurse@capulet.example").unwrap();
     fill_for(&log, &nurse, 0..100).await;
@@ -566,7 +566,7 @@ fn repaired(folder: &Path) -> Vec<RowId> {
 }
 
 #[tokio::test]
-async fn a_log_that_is_whole_is_found_to_be_so_and_is_looked_at_by_one_process_only() {
+async fn check_needs_exclusive_access_and_passes_an_intact_log() {
     let log = TempLog::open(&small_segments());
     fill(&log, 0..300).await;
     let folder = log.folder.path();
@@ -594,7 +594,7 @@ fn segment_files(folder: &Path) -> Vec<(String, Vec<u8>)> {
 }
 
 #[tokio::test]
-async fn a_repaired_log_has_lost_what_was_damaged_and_nothing_else() {
+async fn repair_drops_only_damaged_rows() {
     let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let mut lost = Vec::new();
@@ -617,7 +617,7 @@ async fn a_repaired_log_has_lost_what_was_damaged_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_repair_that_is_interrupted_leaves_no_wrong_answers_and_is_completed_by_the_next() {
+async fn an_interrupted_repair_is_safe_and_can_be_rerun() {
     let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let segments = log.segments();
@@ -633,7 +633,10 @@ async fn a_repair_that_is_interrupted_leaves_no_wrong_answers_and_is_completed_b
             std::os::unix::fs::symlink("nowhere", taken).unwrap();
         }
         assert!(repair_log(folder).is_err());
-        assert!(damaged(folder, segments[0]).exists(), "one file is repaired");
+        assert!(
+            damaged(folder, segments[0]).exists(),
+            "one file is repaired"
+        );
     })
     .await;
     let lost = [ids[45], ids[120], ids[201]];
@@ -650,7 +653,7 @@ async fn a_repair_that_is_interrupted_leaves_no_wrong_answers_and_is_completed_b
 }
 
 #[tokio::test]
-async fn a_log_that_does_not_open_does_so_when_it_was_repaired() {
+async fn a_damaged_log_opens_after_repair() {
     let log = TempLog::open(&LogConfig::default());
     for mark in 0..6 {
         add(&log, mark, Purpose::Archive).await;
@@ -672,7 +675,7 @@ async fn a_log_that_does_not_open_does_so_when_it_was_repaired() {
 }
 
 #[tokio::test]
-async fn the_end_of_a_file_and_a_whole_file_that_are_gone_are_named() {
+async fn repair_reports_rows_of_truncated_and_missing_segments() {
     let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let mut lost = Vec::new();
@@ -696,7 +699,7 @@ async fn the_end_of_a_file_and_a_whole_file_that_are_gone_are_named() {
 }
 
 #[tokio::test]
-async fn a_log_whose_last_file_is_gone_goes_on_when_it_was_repaired() {
+async fn a_log_without_its_last_segments_opens_after_repair() {
     let mut log = TempLog::open(&small_segments());
     let ids = fill(&log, 0..300).await;
     let segments = log.segments();

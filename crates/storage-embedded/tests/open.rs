@@ -61,7 +61,7 @@ async fn a_store_in_use_names_the_process_and_is_free_after_closing() {
 }
 
 #[tokio::test]
-async fn only_its_user_can_read_a_store() {
+async fn store_files_are_readable_only_by_their_owner() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.sqlite");
     let store = open(&path).unwrap();
@@ -76,7 +76,7 @@ async fn only_its_user_can_read_a_store() {
 }
 
 #[tokio::test]
-async fn a_store_of_the_first_schema_is_brought_up_to_date() {
+async fn a_store_with_the_first_schema_is_migrated() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.sqlite");
     let first = rusqlite::Connection::open(&path).unwrap();
@@ -181,7 +181,7 @@ async fn a_damaged_file_is_refused_wherever_the_damage_is() {
 }
 
 #[test]
-fn a_directory_that_is_not_there_is_named() {
+fn a_missing_store_directory_is_reported() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("missing/store.db");
     let message = open_error(&path);

@@ -117,7 +117,7 @@ async fn assert_recovers(folder: &Path, expected: std::ops::Range<u64>) {
 }
 
 #[tokio::test]
-async fn a_copy_that_was_made_while_the_log_was_written_has_all_that_its_segments_have() {
+async fn a_copy_of_a_live_log_recovers_all_rows_in_its_segments() {
     // Each case selects the files to copy first. The others are copied after more appends.
     let first: [fn(&str) -> bool; 4] = [
         |name| name == INDEX_FILES[0],
@@ -140,8 +140,7 @@ async fn a_copy_that_was_made_while_the_log_was_written_has_all_that_its_segment
 }
 
 #[tokio::test]
-async fn a_copy_in_which_the_end_of_a_file_is_missing_before_the_next_is_refused_until_it_was_repaired()
- {
+async fn a_copy_with_a_gap_between_segments_needs_repair() {
     let (folder, copied) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let log = open(folder.path()).unwrap();
     fill(&log, 0..50).await;
@@ -164,7 +163,7 @@ async fn a_copy_in_which_the_end_of_a_file_is_missing_before_the_next_is_refused
 }
 
 #[tokio::test]
-async fn an_index_that_is_ahead_of_its_log_is_made_again() {
+async fn an_index_ahead_of_its_log_is_rebuilt() {
     let folder = closed_log(30).await;
     let path = folder.path().join(FIRST_SEGMENT);
     let mut bytes = fs::read(&path).unwrap();
@@ -179,19 +178,21 @@ async fn an_index_that_is_ahead_of_its_log_is_made_again() {
 }
 
 #[tokio::test]
-async fn an_index_of_another_log_is_made_again() {
+async fn an_index_of_another_log_is_rebuilt() {
     let (folder, other) = (closed_log(60).await, tempfile::tempdir().unwrap());
     let log = open(other.path()).unwrap();
     for number in 0..90 {
         append(&log, number + 1000, START).await;
     }
     log.close().await;
-    copy(other.path(), folder.path(), |name| INDEX_FILES.contains(&name));
+    copy(other.path(), folder.path(), |name| {
+        INDEX_FILES.contains(&name)
+    });
     assert_recovers(folder.path(), 0..60).await;
 }
 
 #[tokio::test]
-async fn an_index_that_is_damaged_is_made_again() {
+async fn a_damaged_index_is_rebuilt() {
     let damages: [fn(&mut Vec<u8>); 5] = [
         |bytes| bytes.clear(),
         |bytes| bytes.fill(0xa5),
@@ -260,7 +261,7 @@ async fn a_file_of_a_newer_version_is_refused_and_left_as_it_is() {
 }
 
 #[tokio::test]
-async fn ids_rise_over_restarts_with_a_clock_that_goes_back() {
+async fn row_ids_increase_across_restarts_when_the_clock_goes_back() {
     let folder = tempfile::tempdir().unwrap();
     let mut last = None;
     for (round, received) in [START, START - 1_000_000, 0, START + 1, 5]

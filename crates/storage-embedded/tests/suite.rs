@@ -91,7 +91,7 @@ async fn names(store: &EmbeddedStore) -> Vec<String> {
 rookery_storage::store_suite!(async || TempStore::open(&Config::default()));
 
 #[tokio::test]
-async fn what_was_stored_is_there_when_the_store_is_opened_again() {
+async fn a_reopened_store_keeps_its_data() {
     let fixture = TempStore::open(&Config::default());
     fixture
         .create_accounts(vec![(romeo(), credentials())])
@@ -110,7 +110,7 @@ async fn what_was_stored_is_there_when_the_store_is_opened_again() {
 }
 
 #[tokio::test]
-async fn a_closed_store_does_what_waits_and_refuses_the_rest() {
+async fn closing_the_store_finishes_queued_writes_and_rejects_new_ones() {
     let fixture = TempStore::open(&Config::default());
     fixture
         .create_accounts(vec![(romeo(), credentials())])
@@ -132,7 +132,7 @@ async fn a_closed_store_does_what_waits_and_refuses_the_rest() {
 }
 
 #[tokio::test]
-async fn many_at_once_are_written_in_their_order() {
+async fn concurrent_writes_are_applied_in_order() {
     let fixture = TempStore::open(&Config::default());
     fixture
         .create_accounts(vec![(romeo(), credentials())])
@@ -162,7 +162,7 @@ async fn many_at_once_are_written_in_their_order() {
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses_at_once_and_says_why() {
+async fn a_full_write_queue_rejects_at_once_with_a_reason() {
     let one = std::num::NonZeroUsize::MIN;
     let fixture = TempStore::open(&Config {
         queue: one,
@@ -184,10 +184,7 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
         .iter()
         .filter_map(|written| written.as_ref().err())
         .collect();
-    assert!(
-        refused.len() >= 8,
-        "one running, one queued: {written:?}"
-    );
+    assert!(refused.len() >= 8, "one running, one queued: {written:?}");
     let words = "the store is unavailable: busy, 1 operations are already queued for the writer";
     assert!(
         refused.iter().all(|error| error.to_string() == words),
@@ -206,7 +203,7 @@ async fn a_full_queue_refuses_at_once_and_says_why() {
 }
 
 #[tokio::test]
-async fn operations_are_counted_and_the_size_is_known() {
+async fn metrics_report_operations_and_store_size() {
     let fixture = TempStore::open(&Config::default());
     let created = measured(&fixture)
         .create_accounts(vec![(romeo(), credentials())])

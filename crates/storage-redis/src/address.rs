@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_an_address_is_said() {
+    fn invalid_redis_urls_give_specific_errors() {
         for (url, error) in [
             ("localhost:6379", AddressError::Scheme),
             ("redis://user:secret@localhost", AddressError::User),

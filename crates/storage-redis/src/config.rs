@@ -254,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_are_not_allowed_are_named() {
+    fn validation_errors_name_the_invalid_setting() {
         assert_eq!(error_for(|_| {}), "");
         let message = error_for(|config| config.urls = vec!["localhost".to_owned()]);
         assert_eq!(message, "urls must begin with redis:// or rediss://");
@@ -262,11 +262,16 @@ mod tests {
         let message = error_for(|config| config.urls.push("redis://b".to_owned()));
         assert!(message.contains("set mode to"), "{message}");
         assert!(
-            error_for(|config| config.mode = Mode::Sentinel).starts_with("sentinel_master is missing")
+            error_for(|config| config.mode = Mode::Sentinel)
+                .starts_with("sentinel_master is missing")
         );
         assert!(error_for(|config| config.replicas = 0).starts_with("replicas must be"));
-        assert!(error_for(|config| config.prefix = "a{b}".to_owned()).starts_with("prefix must be"));
-        assert!(error_for(|config| config.tls.key = Some("k".into())).contains("must be set together"));
+        assert!(
+            error_for(|config| config.prefix = "a{b}".to_owned()).starts_with("prefix must be")
+        );
+        assert!(
+            error_for(|config| config.tls.key = Some("k".into())).contains("must be set together")
+        );
         let message = error_for(|config| {
             config.mode = Mode::Cluster;
             config.database = 3;
@@ -275,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn no_message_has_a_password_in_it_wherever_an_address_has_one() {
+    fn url_errors_never_contain_the_password() {
         for url in [
             "redis://rookery:swordfish@localhost",
             "redis://:swordfish@localhost:6379",

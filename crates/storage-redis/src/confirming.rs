@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_asked_for_when_the_replicas_have_it() {
+    fn each_durability_sends_its_wait_commands_in_order() {
         let wait = |demand: AckRequirement| {
             let mut pipe = Pipeline::new();
             demand.wait(&mut pipe);
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_missing_is_named_and_an_answer_that_says_nothing_confirms_nothing() {
+    fn insufficient_or_malformed_wait_replies_confirm_nothing() {
         let disks = |own, others| Value::Array(vec![Value::Int(own), Value::Int(others)]);
         let (wait, disk) = (demand(Durability::Wait, 2), demand(Durability::WaitAof, 1));
         for (demand, answer, enough) in [

@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_keys_of_an_account_have_its_tag() {
+    fn all_keys_of_an_account_share_its_hash_tag() {
         let account = BareJid::parse("}ro{meo@montague.example").unwrap();
         let keys = Keys::of("rookery", &account);
         assert_eq!(

@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fit_server_has_no_faults() {
+    fn a_healthy_server_has_no_faults() {
         assert_eq!(
             check_info(HEALTHY_INFO, &Config::default()),
             HealthReport {
@@ -204,11 +204,15 @@ mod tests {
                 ..HealthReport::default()
             }
         );
-        assert!(faults(HEALTHY_INFO, |config| config.durability = Durability::WaitAof).is_empty());
+        assert!(
+            faults(HEALTHY_INFO, |config| config.durability =
+                Durability::WaitAof)
+            .is_empty()
+        );
     }
 
     #[test]
-    fn each_fault_is_named_with_what_to_do() {
+    fn each_fault_message_includes_the_fix() {
         for (before, after, words) in [
             ("7.2.4", "6.0.16", "6.2 or later"),
             (
@@ -231,14 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_disks_needs_a_server_that_can() {
+    fn waitaof_needs_redis_7_2() {
         let old = HEALTHY_INFO.replace("7.2.4", "7.0.15");
         let faults = faults(&old, |config| config.durability = Durability::WaitAof);
         assert!(faults[0].contains("needs 7.2 or later"), "{faults:?}");
     }
 
     #[test]
-    fn waiting_for_disks_needs_files_that_are_always_synced() {
+    fn waitaof_needs_appendfsync_always() {
         let report = |policy| {
             let mut findings = HealthReport::default();
             findings.sync(policy);
@@ -250,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_wait_is_told_what_can_be_lost() {
+    fn reply_durability_warns_of_data_loss() {
         let alone = HEALTHY_INFO
             .replace("slaves:1", "slaves:0")
             .replace("aof_enabled:1", "aof_enabled:0");
@@ -267,12 +271,15 @@ mod tests {
     }
 
     #[test]
-    fn without_a_file_replicas_are_enough_for_those_who_say_so_and_are_warned() {
+    fn waitmemory_without_aof_is_allowed_with_a_warning() {
         let config = Config {
             durability: Durability::WaitMemory,
             ..Config::default()
         };
-        let findings = check_info(&HEALTHY_INFO.replace("aof_enabled:1", "aof_enabled:0"), &config);
+        let findings = check_info(
+            &HEALTHY_INFO.replace("aof_enabled:1", "aof_enabled:0"),
+            &config,
+        );
         assert!(findings.faults.is_empty(), "{findings:?}");
         assert!(
             findings.warnings[0].contains("everything is lost"),
@@ -284,8 +291,9 @@ mod tests {
     #[test]
     fn memory_is_full_when_redis_counts_it_as_full() {
         let report = |used: u32, not_counted: u32| {
-            let info =
-                format!("{HEALTHY_INFO}maxmemory:1000\r\nmem_not_counted_for_evict:{not_counted}\r\n");
+            let info = format!(
+                "{HEALTHY_INFO}maxmemory:1000\r\nmem_not_counted_for_evict:{not_counted}\r\n"
+            );
             let info = info.replace("used_memory:1024", &format!("used_memory:{used}"));
             let HealthReport {
                 faults, warnings, ..
@@ -305,7 +313,7 @@ mod tests {
                          connected_slaves:0\r\ncluster_enabled:0\r\n";
 
     #[test]
-    fn a_service_that_does_not_name_its_policy_can_be_used_and_is_warned_of() {
+    fn an_unknown_eviction_policy_is_only_a_warning() {
         let config = Config {
             durability: Durability::Reply,
             ..Config::default()
@@ -321,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_says_nothing_is_no_fit_server() {
+    fn an_empty_info_reply_is_unhealthy() {
         assert!(faults("", |_| {}).len() >= 3);
     }
 }

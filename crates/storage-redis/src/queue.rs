@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lane_gets_nothing_of_accounts_that_another_has() {
+    async fn a_lane_skips_accounts_held_by_another_lane() {
         let (queue, _) = queue(100);
         for (stem, number) in [("a", 1), ("a", 2), ("b", 1)] {
             queue.push(job(stem, number), WhenFull::Refuse).unwrap();
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_too_much_is_refused_and_what_waits_is_done_after_the_end() {
+    async fn a_full_queue_rejects_jobs_and_drains_after_close() {
         let (queue, _) = queue(1);
         queue.push(job("a", 1), WhenFull::Refuse).unwrap();
         assert_eq!(

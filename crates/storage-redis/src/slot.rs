@@ -36,13 +36,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_checksum_is_that_of_the_specification() {
+    fn crc16_matches_the_redis_cluster_specification() {
         assert_eq!(crc16(b"123456789"), 0x31c3);
         assert_eq!(of_tag("foo"), 12182);
     }
 
     #[test]
-    fn no_two_texts_have_the_same_tag() {
+    fn different_jids_get_different_hash_tags() {
         let texts = ["a}b@c", "a%7Db@c", "}", "{", "%", "%25"];
         let tags: std::collections::BTreeSet<_> = texts.iter().map(|text| tag(text)).collect();
         assert_eq!(tags.len(), texts.len());

@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_not_shown_by_rfc6120_s13_9_4() {
+    fn debug_output_hides_the_password_by_rfc6120_s13_9_4() {
         let start = SaslRequest::Start {
             mechanism: "PLAIN".to_owned(),
             initial: Some(b"\0juliet\0secret".to_vec()),

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_that_was_exceeded_is_named_beside_the_error() {
+    fn stream_failure_reports_the_exceeded_limit() {
         for (refused, limit) in [
             (XmlError::TooLarge, Some(Limit::StanzaBytes)),
             (XmlError::TooDeep, Some(Limit::Depth)),

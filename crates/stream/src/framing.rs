@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn many_frames_come_out_of_one_read_and_no_memory_stays() {
+    fn one_read_yields_many_frames_and_frees_the_buffer() {
         let mut framing = Framing::new(&Limits::default());
         framing.push(format!("{HEADER}<a/> <b>x</b></s:s>").as_bytes());
         let [header, a, space, b, end] = &frames(&mut framing)[..] else {
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_beginning_of_an_incomplete_frame_is_kept() {
+    fn only_the_incomplete_frame_stays_buffered() {
         let mut framing = Framing::new(&Limits::default());
         framing.push(HEADER.as_bytes());
         framing.push(b"<a/><b>x</");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn after_an_error_there_is_neither_frame_nor_error_nor_memory() {
+    fn framing_discards_all_input_after_an_error() {
         let mut framing = Framing::new(&Limits::default());
         framing.push(HEADER.as_bytes());
         framing.push(b"<!-- no --><a/>");

@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_language_is_a_language_tag_s4_7_4() {
+    fn header_language_must_be_a_language_tag_s4_7_4() {
         assert_eq!(language("de-CH").as_deref(), Some("de-CH"));
         for bad in ["", "de CH", "'", &"x".repeat(36)] {
             assert_eq!(language(bad), None, "{bad:?}");
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_is_a_domainpart_s4_7_2() {
+    fn header_to_must_be_a_domainpart_s4_7_2() {
         assert_eq!(HeaderTo::read(None), HeaderTo::Absent);
         assert_eq!(
             HeaderTo::read(Some("Im.Example.COM")),

@@ -63,14 +63,14 @@ mod tests {
     }
 
     #[test]
-    fn a_password_in_the_clear_needs_protection_by_rfc_4616_s4() {
+    fn plain_is_offered_only_over_tls_by_rfc_4616_s4() {
         let (clear, secure) = (offer(false), offer(true));
         assert!(clear.has("SCRAM-SHA-1") && !clear.has("PLAIN"));
         assert!(secure.has("SCRAM-SHA-1") && secure.has("PLAIN"));
     }
 
     #[test]
-    fn tokens_are_taken_where_the_offer_says_so_and_nowhere_else() {
+    fn token_mechanisms_are_accepted_only_when_advertised() {
         let (clear, secure) = (offer(false), offer(true));
         assert!(!clear.has("HT-SHA-256-EXPR") && secure.has("HT-SHA-256-EXPR"));
         let says = |offer: &Offer| String::from_utf8_lossy(offer.features()).contains("HT-SHA-256");

@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn base64_is_taken_strictly_s6_3_5_s13_9_1() {
+    fn base64_is_decoded_strictly_s6_3_5_s13_9_1() {
         for bad in [
             "=AAA", "BBBB=CCC", "AA", "AA=", "AB==", "AAA=\n", " AAAA", "A-_A", "AAAA====", "==",
         ] {
@@ -192,12 +192,12 @@ mod tests {
     }
 
     #[test]
-    fn elements_inside_are_malformed_s6_5_8() {
+    fn child_elements_in_auth_are_malformed_s6_5_8() {
         assert_eq!(read("<x/>"), Err(SaslCondition::MalformedRequest));
     }
 
     #[test]
-    fn success_tells_no_data_from_empty_data_s6_4_6() {
+    fn success_distinguishes_absent_from_empty_data_s6_4_6() {
         let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
         assert_eq!(
             text(success(None)),

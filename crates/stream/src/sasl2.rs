@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn an_initial_response_is_absent_or_empty_or_there_xep0388() {
+    fn initial_response_may_be_absent_empty_or_present_xep0388() {
         let initial = |inside: &str| read(inside).initial;
         assert_eq!(initial(""), Ok(None));
         assert_eq!(initial("<initial-response/>"), Ok(Some(vec![])));
@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_agent_is_known_by_a_uuid_and_by_no_other_text_xep0388() {
+    fn user_agent_id_must_be_a_uuid_xep0388() {
         let agent = |id: &str| {
             let inside = format!(
                 "<user-agent id='{id}'><software> AwesomeXMPP</software><device>{}</device></user-agent>",
@@ -309,7 +309,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_for_in_one_step_is_read_xep0386_xep0480_xep0484() {
+    fn inline_requests_are_parsed_xep0386_xep0480_xep0484() {
         let asked = read(
             "<bind xmlns='urn:xmpp:bind:0'><tag>AwesomeXMPP</tag><enable xmlns='urn:xmpp:carbons:2'/>\
              <inactive xmlns='urn:xmpp:csi:0'/></bind>\
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tag_comes_first_unless_no_resource_may_have_it_xep0386() {
+    fn resource_starts_with_the_tag_unless_the_tag_is_invalid_xep0386() {
         let account = BareJid::parse("juliet@example.com").unwrap();
         let resource = |tag: &str| {
             let bind = BindRequest {
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn success_says_who_the_client_is_and_what_it_gets_xep0388_xep0484() {
+    fn success_carries_the_jid_bind_result_and_token_xep0388_xep0484() {
         let jid = Jid::parse("juliet@example.com/a").unwrap();
         let token = GrantedToken {
             token: "secret".to_owned(),

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_largest_is_known_while_values_rise_and_fall() {
+    fn max_gauge_tracks_the_maximum_as_values_rise_and_fall() {
         let highest = MaxGauge::zero();
         assert_eq!(highest.get(), 0);
         highest.change(0, 1);

@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tuple_has_each_combination_once_at_its_index() {
+    fn label_tuple_enumerates_each_combination_once_in_index_order() {
         let all = <(Three, Two, Three)>::all();
         assert_eq!(all.len(), 18);
         for (index, combination) in all.into_iter().enumerate() {

@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_unknown_level_is_refused_by_name() {
+    fn error_names_an_unknown_log_level() {
         let config = Config {
             level: "loud".to_owned(),
             ..Config::default()

@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_audit_log_and_debug_lines_are_complete() {
+    fn audit_and_debug_lines_are_not_rate_limited() {
         let log = capture(Format::Text, |_| {
             for _ in 0..200 {
                 tracing::info!(target: "rookery_admin::operations", "administration");

@@ -337,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_on_a_boundary_belongs_below_it() {
+    fn histogram_bucket_bounds_are_inclusive() {
         let histogram = Histogram::zero();
         for micros in [500, 501, 250_000, 11_000_000] {
             histogram.observe(Duration::from_micros(micros));

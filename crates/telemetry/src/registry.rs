@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_the_configuration_are_labels_up_to_a_bound() {
+    fn label_values_from_the_configuration_are_capped() {
         let registry = Registry::new();
         let names: Vec<String> = (10..50).map(|number| format!("{number}.example")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -406,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_place_of_its_own_has_the_least_value_and_what_is_gone_has_no_series() {
+    fn overflow_series_has_the_minimum_and_removed_values_have_no_series() {
         let registry = Registry::new();
         let expiries = registry.growing::<Gauge, ()>("expires", "When?", "certificate");
         let hosts: Vec<String> = (0..35).map(|host| format!("host-{host}")).collect();
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn values_that_come_with_time_are_labels_up_to_a_bound() {
+    fn dynamic_label_values_are_capped() {
         let registry = Registry::new();
         let queues = registry.growing::<Gauge, (Side,)>("queue", "How long?", "peer");
         assert!(!registry.render().contains("rookery_queue{"));
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn what_crates_share_is_made_once() {
+    fn shared_metrics_are_registered_once() {
         let registry = Registry::new();
         let handles = || registry.shared(|registry| registry.counter("shared_total", "Shared?"));
         handles().increment();
@@ -454,7 +454,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_name_is_not_exposed_and_hurts_nobody() {
+    fn invalid_metric_name_is_skipped_without_affecting_others() {
         let registry = Registry::new();
         registry.counter("no name", "Bad?").increment();
         registry.counter("good_total", "Good?").increment();
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn a_histogram_ends_with_a_bucket_for_everything() {
+    fn histogram_ends_with_an_inf_bucket() {
         let registry = Registry::new();
         let histogram = registry.histogram("wait_seconds", "How long?");
         histogram.observe(std::time::Duration::from_millis(20));

@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_collector_has_an_address_and_one_of_none_is_nothing() {
+    fn invalid_endpoint_and_zero_sampling_interval_are_rejected() {
         let with = |endpoint: &str, one_in| {
             let endpoint = endpoint.to_owned();
             let config = TracingConfig {

@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_so_many_is_traced_and_nothing_without_a_tracer() {
+    fn one_in_n_is_sampled_and_nothing_without_a_tracer() {
         let (tracer, ended) = tracer(10);
         let traced = (0..100).filter_map(|_| tracer.begin("xmpp.route")).count();
         assert_eq!((traced, ended().len()), (10, 10));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_trace_goes_on_at_another_node() {
+    fn trace_continues_on_another_node() {
         let (here, ended_here) = tracer(1);
         let (there, ended_there) = tracer(1_000_000);
         let root = here.begin("xmpp.route").unwrap();
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_another_node_does_not_trace_or_nobody_can_read_begins_no_trace() {
+    fn unsampled_or_malformed_traceparent_starts_no_span() {
         let (tracer, _) = tracer(1);
         let unsampled = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-00";
         for traceparent in ["", "nonsense", unsampled, "00-0-0-01"] {
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_called_under_a_span_finds_it() {
+    fn code_run_under_a_span_can_create_child_spans() {
         let (tracer, ended) = tracer(1);
         let root = tracer.begin("xmpp.login");
         assert!(span::current().is_none());

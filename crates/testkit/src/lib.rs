@@ -6,6 +6,7 @@
 mod authority;
 mod balancer;
 mod client;
+mod client_helpers;
 mod cluster;
 mod disk;
 pub mod hex_files;
@@ -15,7 +16,6 @@ mod name_server;
 mod network;
 mod redis;
 mod server;
-mod client_helpers;
 mod transport;
 mod wire;
 

@@ -134,7 +134,12 @@ mod tests {
     }
 
     /// Runs the handshake of a client for `host`, which it sends as SNI only if `names` is set.
-    fn run_handshake(session: &mut TlsSession, roots: &RootCertStore, host: &str, names: bool) -> bool {
+    fn run_handshake(
+        session: &mut TlsSession,
+        roots: &RootCertStore,
+        host: &str,
+        names: bool,
+    ) -> bool {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let config = ClientConfig::builder_with_provider(provider);
         let config = config.with_safe_default_protocol_versions().unwrap();
@@ -161,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_names_no_host_to_tls_gets_that_of_its_stream_rfc6120_s5_4_3_1() {
+    fn client_without_sni_gets_the_certificate_of_the_stream_host_rfc6120_s5_4_3_1() {
         let directory = tempfile::tempdir().unwrap();
         let (hosts, roots) = hosts(directory.path());
         let registry = Registry::new();
@@ -177,7 +182,11 @@ mod tests {
             );
             let mut session = acceptor.session().unwrap();
             let is_first = host == HOSTS[0];
-            assert_eq!(run_handshake(&mut session, roots, host, false), is_first, "{host}");
+            assert_eq!(
+                run_handshake(&mut session, roots, host, false),
+                is_first,
+                "{host}"
+            );
         }
         assert_eq!(
             acceptor.inner.made.lock().len(),

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_known_by_what_its_domain_publishes_s2_1() {
+    fn certificate_is_matched_against_tlsa_records_s2_1() {
         let identity = identity();
         let [own, authority] = [0, 1].map(|at| identity.chain[at].to_vec());
         let (_, parsed) = X509Certificate::from_der(&own).unwrap();

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_made_once_and_kept() {
+    fn development_certificate_is_created_once_and_reused() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path().join("tls");
         let first = ensure(&directory, &["localhost", "Example.NET", "127.0.0.1"]);
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_an_end_entitys_as_rfc_6120_s13_7_1_1_demands() {
+    fn development_certificate_is_an_end_entity_certificate_as_rfc_6120_s13_7_1_1_demands() {
         let directory = tempfile::tempdir().unwrap();
         let made = ensure(directory.path(), &["localhost"]);
         let read = |path: &Path| CertificateDer::from_pem_file(path).unwrap();
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_make_a_new_certificate_of_the_same_authority() {
+    fn changed_names_get_a_new_certificate_from_the_same_ca() {
         let directory = tempfile::tempdir().unwrap();
         let first = ensure(directory.path(), &["localhost"]);
         let authority = first.authority().unwrap();
@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_torn_or_foreign_is_made_again() {
+    fn missing_corrupt_or_mismatched_files_are_regenerated() {
         let directory = tempfile::tempdir().unwrap();
         let first = ensure(directory.path(), &["localhost"]);
         for path in [&first.certificate, &first.key, &first.ca] {
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_made_again_before_it_expires() {
+    fn development_certificate_is_renewed_before_it_expires() {
         let directory = tempfile::tempdir().unwrap();
         let made = ensure(directory.path(), &["localhost"]);
         let hosts = names(&["localhost"]);

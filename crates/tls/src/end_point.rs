@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn no_hash_or_several_leave_it_undefined_by_rfc_5929_s4_1() {
+    fn binding_is_undefined_unless_the_signature_uses_exactly_one_hash_by_rfc_5929_s4_1() {
         assert_eq!(binding(include_str!("../fixtures/ed25519.pem")), None);
         assert_eq!(binding(include_str!("../fixtures/pss-mixed.pem")), None);
         assert_eq!(server_end_point(b"not a certificate"), None);

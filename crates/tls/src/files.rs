@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_is_seen_however_it_is_made_and_whenever() {
+    fn in_place_writes_and_renames_are_detected() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, "one").unwrap();
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_gone_is_reported_once() {
+    fn deleted_file_is_reported_once() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("file");
         std::fs::write(&path, "one").unwrap();

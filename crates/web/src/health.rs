@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_node_is_watched_as_long_as_somebody_asks_whether_it_is_ready() {
+    async fn node_counts_as_watched_while_readiness_probes_arrive() {
         let health = health();
         assert!(!health.is_watched(Instant::now()));
         health.ask(Instant::now());
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn draining_shuts_its_gate() {
+    async fn draining_closes_its_readiness_gate() {
         let health = health();
         health.enter(State::Draining);
         assert_eq!(health.state(), State::Draining);

@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_thread_that_stops_beating_is_late_after_15_seconds() {
+    async fn thread_without_a_heartbeat_is_reported_after_15_seconds() {
         let threads = ["arbiter-0".to_owned(), "arbiter-1".to_owned()];
         let heartbeats = Heartbeats::new(threads, Instant::now());
         tokio::time::advance(BLOCKED_AFTER).await;

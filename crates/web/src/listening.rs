@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_addresses_of_both_families_can_be_listened_on_at_one_port() {
+    fn ipv4_and_ipv6_wildcard_listeners_can_share_a_port() {
         let first = bind((Ipv4Addr::UNSPECIFIED, 0).into(), &[]).unwrap();
         let port = first.local_addr().unwrap().port();
         let all = [

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn liveness_says_what_has_failed_for_good() {
+    async fn liveness_reports_a_fatal_error() {
         let health = health();
         health.fail("the disk is gone");
         let answer = live(&health, Instant::now());
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_is_sent_to_a_node_that_has_failed_for_good() {
+    async fn readiness_fails_after_a_fatal_error() {
         let health = health();
         health.enter(State::Serving);
         for (gate, _) in health.gates() {
@@ -151,11 +151,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_start_is_over_once_the_node_waits_for_nothing_of_its_own() {
+    async fn startup_probe_passes_once_local_startup_is_complete() {
         let health = health();
         assert!(!started(&health).is_ok);
         health.enter(State::Joining);
-        assert!(started(&health).is_ok, "peers may stay down for a long time");
+        assert!(
+            started(&health).is_ok,
+            "peers may stay down for a long time"
+        );
         assert!(!ready(&health, false).is_ok);
         health.enter(State::Serving);
         assert!(started(&health).is_ok);

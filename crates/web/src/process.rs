@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_kernel_gives_every_metric_of_the_list() {
+    fn every_process_metric_has_a_value() {
         let text = render();
         for metric in METRICS {
             let line = text
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_with_blanks_and_parentheses_does_not_shift_the_fields() {
+    fn process_name_with_spaces_and_parentheses_does_not_shift_stat_fields() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4 0 0 0 0 250 50 0 0 20 0 1 0 900 0";
         assert_eq!(ticks(stat, 14), Some(2.5));
         assert_eq!(ticks(stat, 22), Some(9.0));

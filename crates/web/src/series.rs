@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_sample_is_a_series_and_this_one_too() {
+    fn series_count_includes_every_sample_and_itself() {
         let mut text = "# HELP a A?\n# TYPE a gauge\na{b=\"1\"} 0\na{b=\"2\"} 7\n".to_owned();
         append(&mut text);
         assert!(text.ends_with("\nrookery_metrics_series 3\n"), "{text}");

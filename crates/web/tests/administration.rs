@@ -238,7 +238,7 @@ fn refused(response: Response) -> String {
 }
 
 #[test]
-fn an_account_lives_from_its_making_to_its_removal() {
+fn account_can_be_created_updated_and_deleted() {
     let mut node = Node::new();
     let mut client = node.client();
     let mut ask = |request| client.request(&request).unwrap();
@@ -265,7 +265,7 @@ fn an_account_lives_from_its_making_to_its_removal() {
 }
 
 #[test]
-fn an_import_says_what_became_of_each_line_and_a_list_pages() {
+fn import_reports_each_entry_and_user_listing_is_paged() {
     let node = Node::new();
     let mut client = node.client();
     let mut ask = |request| client.request(&request).unwrap();
@@ -307,7 +307,7 @@ fn an_import_says_what_became_of_each_line_and_a_list_pages() {
 }
 
 #[test]
-fn a_store_that_fails_is_told_apart_from_a_refusal() {
+fn store_failure_is_distinguished_from_a_refusal() {
     let node = Node::new();
     let full = StoreError::Unavailable("the disk is full".to_owned());
     node.store.fail(Some(full));
@@ -320,14 +320,14 @@ fn a_store_that_fails_is_told_apart_from_a_refusal() {
 }
 
 #[test]
-fn only_the_servers_user_reaches_the_socket() {
+fn admin_socket_is_accessible_only_to_its_owner() {
     let node = Node::new();
     let mode = std::fs::metadata(node.path()).unwrap().permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 }
 
 #[test]
-fn a_server_that_stopped_is_told_apart_from_one_that_is_silent() {
+fn client_detects_a_stopped_server_and_a_stale_socket() {
     let node = Node::new();
     let path = node.path();
     node.runtime.block_on(node.ops.stop());
@@ -340,7 +340,7 @@ fn a_server_that_stopped_is_told_apart_from_one_that_is_silent() {
 }
 
 #[test]
-fn a_token_is_good_for_what_its_role_may_do() {
+fn token_authorises_only_the_operations_of_its_role() {
     let mut node = Node::new();
     let [read, operate, admin] = node.tokens.clone();
     let drain = |token: &str| node.ask(Some(token), "POST", "drain_node", r#"{"node":2}"#);
@@ -366,7 +366,7 @@ fn a_token_is_good_for_what_its_role_may_do() {
 }
 
 #[test]
-fn who_has_no_token_is_turned_away_and_counted() {
+fn request_without_a_valid_token_is_denied_and_counted() {
     let node = Node::new();
     assert_eq!(node.ask(None, "GET", "cluster_status", "").0, 401);
     assert_eq!(
@@ -382,7 +382,7 @@ fn who_has_no_token_is_turned_away_and_counted() {
 }
 
 #[test]
-fn what_is_not_understood_is_refused_with_the_way_to_the_description() {
+fn invalid_requests_are_refused_with_the_matching_status() {
     let node = Node::new();
     let admin = Some(node.tokens[2].as_str());
     let wrong = [
@@ -403,7 +403,7 @@ fn what_is_not_understood_is_refused_with_the_way_to_the_description() {
 }
 
 #[test]
-fn a_node_leaves_for_good_when_that_is_confirmed_and_hands_leadership_over_first() {
+fn node_removal_needs_confirmation_and_transfers_leadership_first() {
     let mut node = Node::new();
     let mut client = node.client();
     let mut remove = |node, confirmed| {

@@ -82,7 +82,7 @@ fn body(answer: &str) -> &str {
 }
 
 #[test]
-fn metrics_hold_the_registry_and_the_process() {
+fn metrics_endpoint_serves_registry_and_process_metrics() {
     let node = Node::new();
     let (_ops, address) = node.serving();
     let answer = ask(address, "GET", "/metrics");
@@ -125,7 +125,7 @@ fn probes_follow_the_state_of_the_node() {
 }
 
 #[test]
-fn only_reading_is_possible_and_only_of_what_is_there() {
+fn unknown_paths_and_post_requests_are_rejected() {
     let node = Node::new();
     let (_ops, address) = node.serving();
     let answer = ask(address, "HEAD", "/metrics");
@@ -141,7 +141,7 @@ fn only_reading_is_possible_and_only_of_what_is_there() {
 }
 
 #[test]
-fn a_taken_address_is_named() {
+fn error_names_the_address_already_in_use() {
     let node = Node::new();
     let (_ops, address) = node.serving();
     let error = node.listen(address).unwrap_err();
@@ -149,7 +149,7 @@ fn a_taken_address_is_named() {
 }
 
 #[test]
-fn stopping_gives_the_address_back() {
+fn stopping_closes_the_listener() {
     let node = Node::new();
     let (ops, address) = node.serving();
     node.runtime.block_on(ops.stop());

@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_of_this_cluster_is_let_through_and_says_who_calls() {
+    fn call_from_the_same_cluster_is_accepted_with_its_caller() {
         let request = caller("verona").call(Request::new(())).unwrap();
         let request = check(request).unwrap();
         assert_eq!(request.extensions().get(), Some(&caller("verona")));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_of_strangers_are_refused() {
+    fn calls_from_other_clusters_or_versions_are_rejected() {
         let foreign = caller("padua").call(Request::new(())).unwrap();
         assert_eq!(check(foreign).unwrap_err(), Code::PermissionDenied);
         assert_eq!(check(Request::new(())).unwrap_err(), Code::Unauthenticated);

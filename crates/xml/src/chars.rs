@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn char_production_2_decides_what_is_text() {
+    fn text_must_match_the_xml_char_production() {
         assert!(is_xml_text(
             "tab\t line\n return\r und ü 漢 \u{1F600} \u{FFFD}\u{FEFF}"
         ));

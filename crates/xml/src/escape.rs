@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn references_name_one_xml_character() {
+    fn character_references_must_resolve_to_one_xml_character() {
         assert_eq!(resolve_reference("#65"), Ok('A'));
         assert_eq!(resolve_reference("#x1F600"), Ok('\u{1F600}'));
         let none = Err(XmlError::NotWellFormed("invalid character reference"));

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_clients_refuse_are_replaced_wherever_they_stand() {
+    fn names_that_clients_reject_are_escaped_in_every_position() {
         for (stored, expected) in [
             ("<x><😀/></x>", "<x><_x1F600_/></x>"),
             ("<x😀>ü</x😀 >", "<x_x1F600_>ü</x_x1F600_>"),
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_stays() {
+    fn valid_names_are_unchanged_and_malformed_xml_is_rejected() {
         for stays in [
             "<x a='&lt;&#9;'><![CDATA[<😀>]]>&amp;<y/>😀 </x>",
             "<漢:a/>",

@@ -179,7 +179,7 @@ print("".join(map(reads, documents)), end="")
     }
 
     #[test]
-    fn everything_is_accepted_that_expat_reads_and_nothing_else() {
+    fn parser_accepts_exactly_the_names_that_expat_accepts() {
         let documents: Vec<String> = boundary_chars()
             .flat_map(|c| {
                 [
@@ -205,7 +205,7 @@ print("".join(map(reads, documents)), end="")
     }
 
     #[test]
-    fn ncname_decides_what_is_a_name() {
+    fn names_must_match_the_ncname_production() {
         for good in [
             "a",
             "_",
@@ -226,7 +226,7 @@ print("".join(map(reads, documents)), end="")
     }
 
     #[test]
-    fn names_of_the_fifth_edition_alone_are_none() {
+    fn names_allowed_only_by_xml_fifth_edition_are_not_ncnames() {
         for late in [
             "\u{1F600}",
             "a\u{10000}",
@@ -240,7 +240,7 @@ print("".join(map(reads, documents)), end="")
     }
 
     #[test]
-    fn tables_are_in_order() {
+    fn name_character_tables_are_sorted() {
         for table in [&LETTERS[..], &OTHERS] {
             assert!(table.is_sorted());
             assert_eq!(table.len() % 2, 0);

@@ -82,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_is_found_however_the_input_is_split() {
+    fn element_end_is_found_however_the_input_is_split() {
         for element in [
             "<a/>",
             "<a b='/>' c=\"'>\"/>",

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demand_is_shown_by_a_scene_a_test_or_a_reason() {
+    fn requirement_is_covered_by_a_scene_a_test_or_a_reason() {
         let rows = "RFC 6120\t4.1\ta\tscene:ping test:storage-embedded::a::holds_what_it_confirmed\n\
                     RFC 6120\t4.2\tb\ttest:rookery_storage_embedded::holds_what_it_confirmed\n\
                     RFC 6120\t4.3\tc\tnone: binds clients";
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_demand_without_evidence_is_found() {
+    fn requirement_without_evidence_is_reported() {
         for evidence in ["", "none:", "none:  ", "maybe", "scene"] {
             assert_eq!(
                 found(&format!("RFC 6120\t4.1\ta\t{evidence}")).len(),
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn evidence_that_does_not_exist_is_found() {
+    fn nonexistent_evidence_is_reported() {
         for evidence in [
             "scene:gone",
             "test:storage-embedded::gone",
@@ -253,12 +253,12 @@ mod tests {
     }
 
     #[test]
-    fn a_demand_stands_once() {
+    fn duplicate_requirement_is_reported() {
         assert_eq!(found("RFC 6120\t8.1\tanswer pings\tnone: why").len(), 1);
     }
 
     #[test]
-    fn a_scene_that_no_row_names_is_found() {
+    fn unreferenced_scene_is_reported() {
         let mut shown = KnownEvidence::default();
         shown.scenes.insert("roster/push".to_owned());
         let found = check(HEADER, &shown);
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_its_header() {
+    fn missing_table_header_is_reported() {
         assert_eq!(check("", &KnownEvidence::default()).len(), 1);
         assert_eq!(
             check("standard\tsection\n", &KnownEvidence::default()).len(),
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn test_functions_are_told_from_others() {
+    fn test_functions_are_distinguished_from_helpers() {
         let text = "#[cfg(test)]\nmod tests {\n    fn help() {}\n    #[test]\n    #[ignore]\n    fn a() {\n\
                     fn inner() {}\n    #[tokio::test(start_paused = true)]\n    async fn b() {\n\
                     // fn c()\n    #[expect(x)]\n    pub fn d() {}\n";

@@ -147,7 +147,7 @@ mod tests {
     use super::Repository;
 
     #[test]
-    fn holds_files_and_their_folders_only() {
+    fn repository_contains_only_its_files_and_their_folders() {
         let repository = Repository::of(&["crates/xml/src/lib.rs", "docs.md", "docs-old/a.md"]);
         for path in ["crates/xml/src/lib.rs", "crates/xml", "crates/", "docs-old"] {
             assert!(repository.holds(path), "{path}");

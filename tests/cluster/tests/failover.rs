@@ -132,12 +132,12 @@ async fn kill_and_check(gone: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_others_take_over_from_a_node_that_dies_for_good() {
+async fn the_cluster_fails_over_when_a_follower_crashes() {
     kill_and_check(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_others_take_over_from_the_leader_when_it_dies_for_good() {
+async fn the_cluster_fails_over_when_the_leader_crashes() {
     kill_and_check(0).await;
 }
 
@@ -160,22 +160,27 @@ async fn freeze_and_check(frozen: usize) {
     bob.tell(&account(2), "the last").await.unwrap();
     assert_eq!(body(&bob.hear().await.unwrap()), "the last");
     cluster.nodes[frozen].restart().await.unwrap();
-    log_in(&cluster.nodes[frozen], 3, Instant::now() + CRASH_FAILOVER_TIMEOUT).await;
+    log_in(
+        &cluster.nodes[frozen],
+        3,
+        Instant::now() + CRASH_FAILOVER_TIMEOUT,
+    )
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_stood_still_for_too_long_serves_nobody_when_it_goes_on_and_ends() {
+async fn a_frozen_follower_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_stood_still_for_too_long_leads_and_serves_nobody_when_it_goes_on() {
+async fn a_frozen_leader_that_was_declared_dead_exits_without_serving() {
     freeze_and_check(0).await;
 }
 
 /// The node that crashes has the account's oldest session, and therefore its home.
 #[tokio::test(flavor = "multi_thread")]
-async fn sessions_on_other_nodes_go_on_when_the_home_of_their_account_dies() {
+async fn sessions_on_other_nodes_survive_a_crash_of_their_home_node() {
     let mut cluster = three_voters().await;
     let _desk = online(&cluster, 2, 1, "desk").await;
     let mut phone = online(&cluster, 0, 1, "phone").await;

@@ -6,18 +6,18 @@
     reason = "a test may panic"
 )]
 
-mod rebalance;
 mod devices;
 mod failover;
-mod scaling;
+mod quorum;
+mod rebalance;
+mod reform;
 mod resumable_client;
 mod resumption;
-mod routing;
-mod quorum;
-mod reform;
-mod rooms;
-mod support;
-mod stale_dns;
-mod traces;
 mod roaming;
+mod rooms;
+mod routing;
+mod scaling;
+mod stale_dns;
+mod support;
+mod traces;
 mod web;

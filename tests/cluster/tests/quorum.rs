@@ -65,7 +65,7 @@ async fn five_nodes_scaled_down_to_three_tolerate_a_crash() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_node_stops_while_one_is_down_and_the_third_goes_on() {
+async fn the_last_node_keeps_serving_after_one_crash_and_one_graceful_shutdown() {
     let mut cluster = healthy(3).await;
     let mut device = ResumableClient::start(&cluster, 0, 0).await;
     cluster.nodes[1].kill().unwrap();

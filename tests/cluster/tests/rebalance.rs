@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 use crate::resumable_client::ResumableClient;
-use crate::resumption::{DELIVERY_TIMEOUT, resume_closed, numbers};
+use crate::resumption::{DELIVERY_TIMEOUT, numbers, resume_closed};
 use crate::support::{account, start};
 
 const USERS: usize = 60;
@@ -43,7 +43,8 @@ async fn talk(mut devices: Vec<ResumableClient>, cluster: Arc<Cluster>) -> Vec<R
         sleep(Duration::from_millis(50)).await;
     }
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
-    let is_done = |device: &ResumableClient| device.received.len() >= MESSAGES && device.is_all_acked();
+    let is_done =
+        |device: &ResumableClient| device.received.len() >= MESSAGES && device.is_all_acked();
     while !devices.iter().all(is_done) && Instant::now() < deadline {
         resume_closed(&mut devices, new).await;
         sleep(Duration::from_millis(10)).await;
@@ -52,7 +53,7 @@ async fn talk(mut devices: Vec<ResumableClient>, cluster: Arc<Cluster>) -> Vec<R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn new_nodes_get_sessions_of_a_full_one_and_nothing_is_lost_doubled_or_out_of_order() {
+async fn rebalance_moves_sessions_to_new_nodes_without_loss_duplicates_or_reordering() {
     let mut cluster = start(1, USERS).await;
     let mut devices = Vec::new();
     for user in 0..USERS {

@@ -74,8 +74,7 @@ async fn reformed(first: &mut Server, gone: &[&mut Server]) -> (String, [Resumab
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_node_of_three_goes_on_with_its_sessions_and_the_majority_does_no_harm_when_it_returns()
-{
+async fn reform_keeps_sessions_and_the_former_majority_rejoins_safely() {
     let mut cluster = nodes(3).await;
     let [first, second, third] = cluster.nodes.as_mut_slice() else {
         return;

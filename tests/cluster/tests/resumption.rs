@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use tokio::time::Instant;
 
 use crate::resumable_client::ResumableClient;
-use crate::support::{account, three_nodes, nodes, online};
+use crate::support::{account, nodes, online, three_nodes};
 
 /// How long the last messages may take.
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,7 +27,8 @@ pub(crate) fn numbers(from: usize, count: usize) -> Vec<String> {
 /// Reads until each device has received `count` messages and all its own are acknowledged, or until the timeout.
 pub(crate) async fn until_delivered(devices: &mut [ResumableClient], count: usize) {
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
-    let is_done = |device: &ResumableClient| device.received.len() >= count && device.is_all_acked();
+    let is_done =
+        |device: &ResumableClient| device.received.len() >= count && device.is_all_acked();
     while !devices.iter().all(is_done) && Instant::now() < deadline {
         for device in &mut *devices {
             device.listen(short_deadline()).await;
@@ -75,7 +76,7 @@ pub(crate) async fn resume_closed(devices: &mut [ResumableClient], servers: &[Se
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn node_that_ends_gives_its_sessions_away_and_nothing_is_lost_doubled_or_out_of_order() {
+async fn graceful_shutdown_moves_sessions_without_loss_duplicates_or_reordering() {
     const USERS: usize = 150;
     const MESSAGES: usize = 30;
     let mut cluster = three_nodes(USERS).await;
@@ -96,7 +97,8 @@ async fn node_that_ends_gives_its_sessions_away_and_nothing_is_lost_doubled_or_o
     let (status, ()) = tokio::join!(leaving.terminate(), talk);
     assert!(status.unwrap().success(), "{}", leaving.log());
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
-    let is_done = |device: &ResumableClient| device.received.len() >= MESSAGES && device.is_all_acked();
+    let is_done =
+        |device: &ResumableClient| device.received.len() >= MESSAGES && device.is_all_acked();
     while !devices.iter().all(is_done) && Instant::now() < deadline {
         resume_closed(&mut devices, &cluster.nodes).await;
         tokio::time::sleep(Duration::from_millis(10)).await;
@@ -140,7 +142,7 @@ async fn node_that_is_drained_has_no_sessions_until_it_serves_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn streams_go_on_after_all_nodes_were_away_at_once() {
+async fn streams_resume_after_a_full_cluster_restart() {
     const USERS: usize = 60;
     const MESSAGES: usize = 5;
     let mut cluster = three_nodes(USERS).await;

@@ -71,7 +71,7 @@ async fn write(cluster: &Cluster, user: usize, to: usize, messages: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost_doubled_or_overtaken_while_people_wander_from_node_to_node() {
+async fn messages_arrive_once_and_in_order_while_the_recipient_changes_nodes() {
     const MESSAGES: u32 = 500;
     let cluster = nodes(3).await;
     let writers = (1..4).map(|user| write(&cluster, user, 0, MESSAGES));
@@ -81,7 +81,9 @@ async fn nothing_is_lost_doubled_or_overtaken_while_people_wander_from_node_to_n
     );
     let mut last = online(&cluster, 0, 0, "last").await;
     let deadline = Instant::now() + DELIVERY_TIMEOUT;
-    let all = |received: &NumbersBySender| received.values().map(Vec::len).sum::<usize>() >= 3 * MESSAGES as usize;
+    let all = |received: &NumbersBySender| {
+        received.values().map(Vec::len).sum::<usize>() >= 3 * MESSAGES as usize
+    };
     while !all(&received) && Instant::now() < deadline {
         listen(&mut last, &mut received, Duration::from_millis(500)).await;
     }

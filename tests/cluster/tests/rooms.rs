@@ -42,7 +42,10 @@ async fn join_all_rooms(cluster: &Cluster) -> [Client; 3] {
              <x xmlns='jabber:x:data' type='submit'/></query></iq>",
             room(number)
         );
-        clients[0].ask(&format!("open{number}"), open).await.unwrap();
+        clients[0]
+            .ask(&format!("open{number}"), open)
+            .await
+            .unwrap();
         join(&mut clients[1], number, "user1").await;
         join(&mut clients[2], number, "user2").await;
     }
@@ -58,14 +61,15 @@ async fn talk(speaker: &mut Client, listener: &mut Client, text: &str) {
             room(number)
         );
         speaker.send(message).await.unwrap();
-        let is_it = |it: &Element| body(it) == expected && it.attribute("type") == Some("groupchat");
+        let is_it =
+            |it: &Element| body(it) == expected && it.attribute("type") == Some("groupchat");
         speaker.until(is_it).await.unwrap();
         listener.until(is_it).await.unwrap();
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rooms_outlive_the_node_that_has_them_and_show_who_is_gone_xep_0045_s11_1() {
+async fn rooms_survive_a_node_crash_and_report_lost_occupants_xep_0045_s11_1() {
     let mut cluster = nodes(3).await;
     for node in &cluster.nodes {
         let voters = "rookery_raft_members{role=\"voter\"}";
@@ -86,13 +90,15 @@ async fn rooms_outlive_the_node_that_has_them_and_show_who_is_gone_xep_0045_s11_
             left -= 1;
         }
     };
-    timeout(ROOM_FAILOVER_TIMEOUT, everybody_sees_it).await.unwrap();
+    timeout(ROOM_FAILOVER_TIMEOUT, everybody_sees_it)
+        .await
+        .unwrap();
     talk(&mut alice, &mut bob, "after").await;
     println!("all rooms recovered after {:?}", begin.elapsed());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rooms_go_on_when_their_node_ends_in_order() {
+async fn rooms_survive_a_graceful_shutdown_of_their_node() {
     let mut cluster = nodes(3).await;
     let [mut alice, mut bob, _carol] = join_all_rooms(&cluster).await;
     cluster.nodes[2].signal("TERM").unwrap();
@@ -104,7 +110,7 @@ async fn rooms_go_on_when_their_node_ends_in_order() {
 /// Sends numbered messages to all rooms and kills a node halfway. The surviving occupants get each message once and
 /// in order, and the archive has them all.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_said_while_a_node_dies_comes_once_and_in_order() {
+async fn room_messages_sent_during_a_crash_arrive_once_and_in_order() {
     const NUMBERS: usize = 40;
     let mut cluster = nodes(3).await;
     for node in &cluster.nodes {

@@ -13,7 +13,7 @@ fn is_presence(element: &Element, from: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn messages_requests_and_presence_reach_people_on_every_node() {
+async fn messages_and_iq_requests_are_routed_between_all_nodes() {
     let cluster = nodes(3).await;
     let mut clients = Vec::new();
     for node in 0..3 {
@@ -39,7 +39,7 @@ async fn messages_requests_and_presence_reach_people_on_every_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn contacts_on_other_nodes_see_who_comes_and_who_goes() {
+async fn presence_reaches_contacts_on_other_nodes() {
     let cluster = nodes(3).await;
     let mut alice = online(&cluster, 0, 1, "here").await;
     let mut bob = online(&cluster, 1, 2, "there").await;
@@ -100,7 +100,7 @@ async fn contacts_on_other_nodes_see_who_comes_and_who_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_came_while_somebody_was_away_waits_for_him_on_every_node() {
+async fn offline_messages_are_delivered_on_any_node() {
     let cluster = nodes(3).await;
     let mut alice = online(&cluster, 0, 1, "here").await;
     for round in 0..6 {
@@ -138,7 +138,7 @@ async fn a_resource_belongs_to_one_session_on_all_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_wants_one_resource_on_two_nodes_at_once_does_not_wait_for_nothing_rfc6120_s7_7_2_2() {
+async fn concurrent_binds_of_one_resource_on_two_nodes_do_not_stall_rfc6120_s7_7_2_2() {
     let cluster = nodes(3).await;
     let log_in = |node: usize| cluster.nodes[node].log_in("user0", "desk");
     for round in 0..30 {

@@ -11,8 +11,8 @@ use rookery_testkit::{Client, Cluster, Received, Server, Trust};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::roaming::{NumbersBySender, listen, record_message};
 use crate::support::{account, nodes, online};
-use crate::roaming::{NumbersBySender, record_message, listen};
 
 /// How long the roaming client stays on one node.
 const TIME_PER_NODE: Duration = Duration::from_millis(100);
@@ -63,9 +63,15 @@ async fn visit(client: &mut Client, received: &mut NumbersBySender) {
             leaves = true;
             drop(client.send("</stream:stream>").await);
         }
-        let timeout = if leaves { TIME_PER_NODE * 100 } else { TIME_PER_NODE };
+        let timeout = if leaves {
+            TIME_PER_NODE * 100
+        } else {
+            TIME_PER_NODE
+        };
         match client.receive_until(Instant::now() + timeout).await {
-            Ok(Received::Element(element)) if element.name() == "message" => record_message(received, &element),
+            Ok(Received::Element(element)) if element.name() == "message" => {
+                record_message(received, &element)
+            }
             Ok(Received::Closed) => return,
             Err(_) if leaves => return,
             Ok(_) | Err(_) => {}
@@ -121,7 +127,7 @@ async fn decommission(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_lost_while_one_node_becomes_seven_and_then_one_again() {
+async fn scaling_from_one_node_to_seven_and_back_loses_no_message() {
     let mut cluster = nodes(1).await;
     let balancer = LoadBalancer(watch::Sender::default());
     balancer.open(&cluster.nodes[0]);
@@ -154,7 +160,8 @@ async fn nothing_is_lost_while_one_node_becomes_seven_and_then_one_again() {
     }
     let all: u32 = written.iter().sum();
     let deadline = Instant::now() + Duration::from_secs(60);
-    while received.values().map(Vec::len).sum::<usize>() < all as usize && Instant::now() < deadline {
+    while received.values().map(Vec::len).sum::<usize>() < all as usize && Instant::now() < deadline
+    {
         listen(&mut last, &mut received, Duration::from_secs(1)).await;
     }
     // Wait for any duplicates.

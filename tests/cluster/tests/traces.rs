@@ -135,7 +135,7 @@ async fn join(client: &mut Client, nick: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_trace_shows_what_a_message_or_a_login_does_on_two_nodes_and_names_nobody() {
+async fn traces_span_two_nodes_and_contain_no_personal_data() {
     let (collector, extra) = Collector::start();
     let options = Options {
         extra: format!("\n[auth]\niterations = 4096\n{extra}"),
@@ -173,7 +173,8 @@ async fn one_trace_shows_what_a_message_or_a_login_does_on_two_nodes_and_names_n
     );
     romeo.ask("open", open).await.unwrap();
     join(&mut juliet, "juliet").await;
-    let groupchat = format!("<message type='groupchat' to='{ROOM}'><body>{SECRET}</body></message>");
+    let groupchat =
+        format!("<message type='groupchat' to='{ROOM}'><body>{SECRET}</body></message>");
     romeo.send(groupchat).await.unwrap();
     juliet.until(|it| body(it) == SECRET).await.unwrap();
     collector.until(&["muc.fan_out", "store.write"]).await;
@@ -188,7 +189,7 @@ async fn one_trace_shows_what_a_message_or_a_login_does_on_two_nodes_and_names_n
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_collector_that_is_away_harms_nobody() {
+async fn an_unreachable_collector_does_not_affect_clients() {
     // Bind without listening, which reserves the port and refuses connections.
     let held = TcpSocket::new_v4().unwrap();
     held.bind("127.0.0.1:0".parse().unwrap()).unwrap();

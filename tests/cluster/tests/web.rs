@@ -16,7 +16,7 @@ async fn post(node: &Server, attributes: &str, payload: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn session_over_http_goes_on_whichever_node_its_requests_reach_xep_0124() {
+async fn bosh_session_accepts_requests_on_any_node_xep_0124() {
     let cluster = Cluster::start(2, Options::default()).await.unwrap();
     let [first, second] = &cluster.nodes[..] else {
         panic!()
@@ -108,7 +108,7 @@ async fn page_reload_loses_no_message_and_large_requests_pass_on_any_node_xep_01
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn file_is_on_all_nodes_and_goes_with_its_account_xep_0363() {
+async fn upload_is_served_by_all_nodes_and_deleted_with_its_account_xep_0363() {
     let options = Options {
         accounts: vec!["romeo".to_owned()],
         ..Options::default()

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, ExitCode, Stdio};
 use std::time::Duration;
 
-use rookery_conformance::{SceneSuite, Endpoint, Scene, SceneRunner};
+use rookery_conformance::{Endpoint, Scene, SceneRunner, SceneSuite};
 use rookery_testkit::{Authority, Server, free_address};
 use tokio::net::TcpStream;
 

@@ -8,8 +8,8 @@ use rookery_testkit::{Client, Received};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::expectation::{self, STREAM};
 use crate::error::StepError;
+use crate::expectation::{self, STREAM};
 use crate::scene::ActorRole;
 
 /// How long an actor waits for an expected event.
@@ -99,7 +99,10 @@ impl Actor {
     /// Reads the next event from the connection, bypassing the inbox.
     async fn read_event(&mut self) -> Result<ActorEvent, StepError> {
         let client = self.client()?;
-        let event = match client.receive_until(Instant::now() + RECEIVE_TIMEOUT).await? {
+        let event = match client
+            .receive_until(Instant::now() + RECEIVE_TIMEOUT)
+            .await?
+        {
             Received::Element(element) => ActorEvent::Element(element, client.raw().clone()),
             Received::Header(text) => {
                 let header = expectation::parse(&text).unwrap_or_default();

@@ -42,7 +42,11 @@ impl ClientAuthorities {
     }
 
     /// Issues a client certificate for these JIDs.
-    pub(crate) fn issue(&self, validity: CertificateKind, addresses: &[String]) -> io::Result<Issued> {
+    pub(crate) fn issue(
+        &self,
+        validity: CertificateKind,
+        addresses: &[String],
+    ) -> io::Result<Issued> {
         let (authority, valid) = match validity {
             CertificateKind::Good => (&self.known, true),
             CertificateKind::Forged => (&self.unknown, true),

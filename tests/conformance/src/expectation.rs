@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn exactly_leaves_no_room() {
+    fn exact_match_rejects_extra_or_reordered_content() {
         let received = "<iq id='1'>\n<a b='c'>d</a><e/></iq>";
         assert!(matches("<iq id='1'><a b='c'>d</a><e/></iq>", received, true).is_ok());
         for different in [
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_notice_and_then_stand_for_a_value() {
+    fn variables_capture_a_value_and_must_match_it_later() {
         let received = "<a b='x/1' c='1'/>";
         let variables = matches("<a b='x/{n}' c='{n}'/>", received, false).unwrap();
         assert_eq!(variables.get("n").map(String::as_str), Some("1"));
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_header_is_an_element() {
+    fn a_stream_header_parses_as_an_element() {
         let text = "<?xml version='1.0'?><stream:stream id='1' version='1.0'><stream:features/>";
         let elements = parse(text).unwrap();
         assert!(elements[0].is("stream", STREAM) && elements[0].attribute("id") == Some("1"));

@@ -6,16 +6,16 @@
 
 mod actor;
 mod authorities;
-mod suite;
-mod expectation;
 mod error;
+mod expectation;
+mod runner;
 mod scene;
 mod script;
+mod suite;
 mod template;
-mod runner;
 
-pub use suite::{SceneSuite, SceneResult};
 pub use error::{SceneFailure, StepError};
-pub use scene::{Action, Certificate, MatchMode, CertificateKind, ActorRole, Scene, Step};
-pub use script::ScriptError;
 pub use runner::{Difference, Endpoint, SceneRunner};
+pub use scene::{Action, ActorRole, Certificate, CertificateKind, MatchMode, Scene, Step};
+pub use script::ScriptError;
+pub use suite::{SceneResult, SceneSuite};

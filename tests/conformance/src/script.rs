@@ -1,7 +1,7 @@
 //! Scene parser. Each line is a step, and the XML to send or receive is indented below it.
 
 use crate::expectation;
-use crate::scene::{Action, Certificate, MatchMode, CertificateKind, ActorRole, Scene, Step};
+use crate::scene::{Action, ActorRole, Certificate, CertificateKind, MatchMode, Scene, Step};
 use crate::template;
 
 /// A syntax error in a script.
@@ -58,7 +58,8 @@ impl Scene {
             return Ok(());
         }
         let (actor, action) = read_step(&paragraph.head, paragraph.body)?;
-        if let Action::Appear(ActorRole::Account { local } | ActorRole::Client { local, .. }) = &action
+        if let Action::Appear(ActorRole::Account { local } | ActorRole::Client { local, .. }) =
+            &action
             && !self.accounts.contains(local)
         {
             self.accounts.push(local.clone());
@@ -297,7 +298,7 @@ guest's handshake fails
 ";
 
     #[test]
-    fn a_script_is_a_list_of_steps() {
+    fn a_script_parses_into_configuration_and_steps() {
         let scene = Scene::parse("example", SCRIPT).unwrap();
         assert_eq!(scene.configuration, "[router]\nroster_items = 3\n");
         let variable = ("ROOKERY_AUTH_ITERATIONS".to_owned(), "5000".to_owned());
@@ -336,7 +337,7 @@ guest's handshake fails
     }
 
     #[test]
-    fn what_is_not_a_script_is_refused_with_its_line() {
+    fn syntax_errors_report_their_line() {
         for (text, line) in [
             ("juliet sends:", 1),
             ("# a", 1),

@@ -10,8 +10,8 @@ use rookery_testkit::{Options, Server};
 
 use crate::authorities::ClientAuthorities;
 use crate::error::SceneFailure;
-use crate::scene::Scene;
 use crate::runner::{Endpoint, SceneRunner};
+use crate::scene::Scene;
 
 /// Maximum number of concurrent servers, and of concurrent scenes on each.
 const MAX_SERVERS: usize = 3;

@@ -103,7 +103,11 @@ pub(crate) fn check(text: &str) -> Result<(), String> {
 }
 
 /// Expands a template into the bytes to send.
-pub(crate) fn expand(text: &str, names: &AccountNames, variables: &Variables) -> Result<Vec<u8>, String> {
+pub(crate) fn expand(
+    text: &str,
+    names: &AccountNames,
+    variables: &Variables,
+) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     for piece in pieces(text) {
         match piece {
@@ -231,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn accounts_have_names_of_their_own() {
+    fn account_names_get_the_scene_suffix() {
         let text = "to='juliet@localhost/a' b='JULIET@LOCALHOST' 'mercutio@localhost' 'xromeo@localhost' \
                     'romeo@elsewhere' romeo@localhost@";
         let renamed = names().rename(text);
@@ -244,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn braces_are_bytes_repetitions_credentials_and_variables() {
+    fn placeholders_expand_to_bytes_repetitions_credentials_and_variables() {
         let variables = Variables::from([("x".to_owned(), "<'>".to_owned())]);
         let send = |text| expand(text, &names(), &variables).unwrap();
         assert_eq!(send("a{bytes 00 FF}b"), b"a\0\xffb");
@@ -252,7 +256,10 @@ mod tests {
         assert_eq!(send("{x}"), b"&lt;&apos;&gt;");
         assert_eq!(send("{ \"json\": {1} }"), b"{ \"json\": {1} }");
         let credentials = STANDARD.encode(format!("\0romeo-s1\0{}", Server::PASSWORD));
-        assert_eq!(send(r"{base64 \0$romeo\0$password}"), credentials.as_bytes());
+        assert_eq!(
+            send(r"{base64 \0$romeo\0$password}"),
+            credentials.as_bytes()
+        );
         assert!(expand("{y}", &names(), &variables).is_err());
         assert!(check("{sing a}").is_err() && check("{bytes 0G}").is_err());
         assert_eq!(expected("<a b='{y}'/>", &names()).unwrap(), "<a b='{y}'/>");

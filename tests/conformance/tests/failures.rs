@@ -1,6 +1,6 @@
 //! Checks that a scene with a wrong expectation fails, and reports the right line.
 
-use rookery_conformance::{SceneSuite, Scene};
+use rookery_conformance::{Scene, SceneSuite};
 
 /// The actors of every scene below. The rest of each scene starts at line 6.
 const ACTORS: &str = "\
@@ -65,7 +65,7 @@ const FAILING: [(&str, &str, &str, &str); 8] = [
 ];
 
 #[tokio::test]
-async fn scenes_that_are_not_true_fail_where_they_are_not_true() {
+async fn wrong_expectations_fail_with_their_line_and_reason() {
     let scenes = FAILING
         .iter()
         .map(|(name, script, ..)| Scene::parse(name, &format!("{ACTORS}{script}")).unwrap())

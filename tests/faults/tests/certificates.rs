@@ -63,7 +63,7 @@ async fn is_trusted(server: &Server, authority: &Authority) -> bool {
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_shown_to_who_comes_and_nobody_has_to_leave() {
+async fn certificate_rotation_applies_to_new_connections_and_keeps_existing_ones() {
     let [old, new] = ["Old", "New"].map(|name| Authority::new(name).unwrap());
     let secret = SecretMount::mount(&old.issue("localhost").unwrap());
     let server = Server::start(secret.options()).await.unwrap();
@@ -88,7 +88,7 @@ async fn a_new_certificate_is_shown_to_who_comes_and_nobody_has_to_leave() {
 }
 
 #[tokio::test]
-async fn a_bad_certificate_is_refused_and_the_one_in_use_stays() {
+async fn an_invalid_certificate_is_rejected_and_the_current_one_is_kept() {
     let authority = Authority::new("Ours").unwrap();
     let first = authority.issue("localhost").unwrap();
     let second = authority.issue("localhost").unwrap();

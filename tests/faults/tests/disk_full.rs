@@ -132,7 +132,7 @@ async fn add_contact(client: &mut Client, number: u64) -> bool {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_told_to_senders_and_to_nobody_else() {
+async fn a_full_disk_fails_only_writes_and_the_server_recovers() {
     let disk = SmallDisk::start().await;
     fs::write(disk.filler(), vec![1; FILLER_BYTES]).unwrap();
     let mut romeo = disk.available("romeo").await;

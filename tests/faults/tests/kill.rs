@@ -8,7 +8,7 @@ use crate::workload::{self, ConfirmedLog};
 const ROUNDS: usize = 8;
 
 #[tokio::test]
-async fn everything_that_clients_were_told_survives_kill_9() {
+async fn confirmed_writes_survive_kill_9() {
     let mut server = Server::start(workload::options()).await.unwrap();
     let confirmed = ConfirmedLog::default();
     for round in 0..ROUNDS {

@@ -11,7 +11,7 @@ const STARTTLS: &str = "rookery_connections{listener=\"c2s\"}";
 const DIRECT_TLS: &str = "rookery_connections{listener=\"c2s_tls\"}";
 
 #[tokio::test]
-async fn nothing_is_left_of_clients_that_left_in_whatever_way() {
+async fn disconnects_leak_no_connections_sessions_or_messages() {
     let names: Vec<_> = (0..12).map(|index| format!("user{index}")).collect();
     let server = Server::start(with_accounts(&names)).await.unwrap();
     let mut clients = Vec::new();

@@ -11,7 +11,7 @@ use crate::workload::{self, ConfirmedLog};
 const ROUNDS: usize = 6;
 
 #[tokio::test]
-async fn everything_that_clients_were_told_survives_a_loss_of_power() {
+async fn confirmed_writes_survive_power_loss() {
     let disk = Disk::new().unwrap();
     let options = Options {
         environment: disk.environment(),

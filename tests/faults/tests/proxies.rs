@@ -78,7 +78,7 @@ async fn log_in(server: &Server, through: SocketAddr, password: &str) -> bool {
 }
 
 #[tokio::test]
-async fn clients_are_known_by_their_own_addresses_behind_a_load_balancer() {
+async fn the_log_shows_client_addresses_from_proxy_headers() {
     let mut server = server().await;
     let starttls = Balancer::start(server.c2s, version_1([192, 0, 2, 1])).await;
     let direct = Balancer::start(server.c2s_tls, version_2([192, 0, 2, 2])).await;
@@ -92,7 +92,7 @@ async fn clients_are_known_by_their_own_addresses_behind_a_load_balancer() {
 }
 
 #[tokio::test]
-async fn who_guesses_passwords_shuts_out_nobody_else_behind_the_load_balancer() {
+async fn failed_logins_lock_out_only_that_client_behind_a_load_balancer() {
     let server = server().await;
     let bad = Balancer::start(server.c2s, version_2([192, 0, 2, 1])).await;
     let good = Balancer::start(server.c2s, version_1([192, 0, 2, 2])).await;
@@ -107,7 +107,7 @@ async fn who_guesses_passwords_shuts_out_nobody_else_behind_the_load_balancer() 
 }
 
 #[tokio::test]
-async fn a_trusted_address_without_a_header_is_refused() {
+async fn a_trusted_proxy_without_a_proxy_header_is_refused() {
     let server = server().await;
     assert!(!log_in(&server, server.c2s, Server::PASSWORD).await);
     // It is logged and counted after the connection is closed.

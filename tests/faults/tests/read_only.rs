@@ -4,7 +4,7 @@
 use rookery_testkit::{Client, Disk, Options, Server};
 use rookery_xml::Element;
 
-use crate::managed::{SmClient, SM, count};
+use crate::managed::{SM, SmClient, count};
 use crate::support::{available, condition, number, with_accounts};
 
 const UP: &str = "rookery_message_log_up{part=\"log\"}";
@@ -24,7 +24,7 @@ async fn value(server: &Server, metric: &str) -> f64 {
 }
 
 #[tokio::test]
-async fn a_disk_that_becomes_read_only_is_told_to_senders_and_operators() {
+async fn a_read_only_disk_bounces_messages_and_shows_in_metrics() {
     let disk = Disk::new().unwrap();
     let options = Options {
         environment: disk.environment(),

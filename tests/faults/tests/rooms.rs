@@ -67,7 +67,9 @@ async fn talk(
     loop {
         let message = client.element().await?;
         assert_ne!(message.attribute("type"), Some("error"), "{message:?}");
-        let Some(entry) = entry_of(&message) else { continue };
+        let Some(entry) = entry_of(&message) else {
+            continue;
+        };
         let is_own = entry.1.starts_with(&own);
         received.borrow_mut().last_mut().unwrap().push(entry);
         if is_own {
@@ -128,7 +130,7 @@ async fn create_rooms(server: &Server) {
 }
 
 #[tokio::test]
-async fn what_was_heard_in_rooms_survives_a_loss_of_power() {
+async fn reflected_room_messages_survive_power_loss() {
     let disk = Disk::new().unwrap();
     let names: Vec<String> = (0..USERS).map(|user| format!("user{user}")).collect();
     let options = Options {
@@ -174,7 +176,10 @@ async fn what_was_heard_in_rooms_survives_a_loss_of_power() {
         assert_eq!(texts.len(), archive.len(), "duplicate in the archive");
         for user in (number..USERS).step_by(ROOMS) {
             let received = received[user].borrow();
-            count += received.iter().map(|it| in_order(it, &archive)).sum::<usize>();
+            count += received
+                .iter()
+                .map(|it| in_order(it, &archive))
+                .sum::<usize>();
         }
     }
     assert!(count > 2000, "only {count} messages");

@@ -9,7 +9,7 @@ use rookery_xml::Element;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use crate::managed::{SmClient, ResumeOutcome};
+use crate::managed::{ResumeOutcome, SmClient};
 use crate::support::{available, log_in_direct, number, text, with_accounts};
 
 const CLIENTS: usize = 20;
@@ -39,7 +39,7 @@ async fn is_accepting(server: &Server) -> bool {
 }
 
 #[tokio::test]
-async fn clients_are_told_that_the_server_ends_s4_9_3_18() {
+async fn clients_receive_system_shutdown_on_sigterm_s4_9_3_18() {
     let names: Vec<_> = (0..CLIENTS).map(|index| format!("user{index}")).collect();
     let mut server = Server::start(with_accounts(&names)).await.unwrap();
     let mut clients = Vec::new();
@@ -75,7 +75,7 @@ async fn clients_are_told_that_the_server_ends_s4_9_3_18() {
 }
 
 #[tokio::test]
-async fn who_logs_in_while_the_server_ends_is_told_or_refused_and_does_not_hold_it_up() {
+async fn concurrent_logins_do_not_delay_shutdown() {
     let names: Vec<_> = (0..40).map(|index| format!("user{index}")).collect();
     let mut server = Server::start(with_accounts(&names)).await.unwrap();
     let some_are_in = Semaphore::new(0);
@@ -104,7 +104,7 @@ async fn who_logs_in_while_the_server_ends_is_told_or_refused_and_does_not_hold_
 }
 
 #[tokio::test]
-async fn what_was_sent_before_the_end_is_kept() {
+async fn messages_sent_before_shutdown_survive_the_restart() {
     let names = ["romeo", "juliet"];
     let mut server = Server::start(with_accounts(&names)).await.unwrap();
     let mut romeo = available(&server, "romeo", 0).await;
@@ -126,7 +126,7 @@ async fn what_was_sent_before_the_end_is_kept() {
 }
 
 #[tokio::test]
-async fn streams_go_on_when_the_server_is_back_and_nobody_notices_xep_0198_s5() {
+async fn streams_resume_after_a_restart_without_presence_changes_xep_0198_s5() {
     let mut server = Server::start(with_accounts(&["romeo", "juliet"]))
         .await
         .unwrap();
@@ -165,11 +165,10 @@ async fn streams_go_on_when_the_server_is_back_and_nobody_notices_xep_0198_s5() 
     server.restart().await.unwrap();
 
     let trust = server.trust(&[]).unwrap();
-    let resume =
-        async |name, former| match SmClient::resume(&server, &trust, name, former).await {
-            Ok(ResumeOutcome::Resumed(managed, _)) => managed,
-            _ => panic!("{name} cannot resume: {}", server.log()),
-        };
+    let resume = async |name, former| match SmClient::resume(&server, &trust, name, former).await {
+        Ok(ResumeOutcome::Resumed(managed, _)) => managed,
+        _ => panic!("{name} cannot resume: {}", server.log()),
+    };
     let mut romeo = resume("romeo", romeo.resume_state()).await;
     // Juliet is still available, although she has not resumed yet.
     romeo.client.tell("juliet@localhost", "3").await.unwrap();

@@ -7,7 +7,7 @@ use futures_util::future::join;
 use rookery_testkit::{Client, Options, Received, Server};
 use tokio::time::Instant;
 
-use crate::managed::{SmClient, SM};
+use crate::managed::{SM, SmClient};
 use crate::support::{available, number, text, with_accounts};
 
 /// Enough messages to overflow the kernel's and the server's buffers for one client.
@@ -97,7 +97,7 @@ fn assert_nothing_missing(slow: &[u64], other: &[u64]) {
 }
 
 #[tokio::test]
-async fn what_a_slow_reader_did_not_get_waits_for_it_and_others_do_not() {
+async fn a_slow_reader_gets_its_backlog_on_relogin_and_delays_no_other_client() {
     let server = server().await;
     let mut slow = slow_reader(&server, 0).await;
     let mut romeo = available(&server, "romeo", 0).await;
@@ -117,7 +117,7 @@ async fn what_a_slow_reader_did_not_get_waits_for_it_and_others_do_not() {
 }
 
 #[tokio::test]
-async fn what_a_slow_reader_did_not_get_goes_to_another_device() {
+async fn the_backlog_of_a_slow_reader_is_rerouted_to_another_resource() {
     let server = server().await;
     let mut slow = slow_reader(&server, 5).await;
     let mut desk = server.log_in("juliet", "desk").await.unwrap();
@@ -129,7 +129,7 @@ async fn what_a_slow_reader_did_not_get_goes_to_another_device() {
 }
 
 #[tokio::test]
-async fn a_page_of_large_messages_waits_for_no_answer_that_was_not_asked_for_xep_0198_s4() {
+async fn a_large_archive_page_completes_with_only_requested_acks_xep_0198_s4() {
     let server = Server::start(with_accounts(&["romeo"])).await.unwrap();
     let trust = server.trust(&[]).unwrap();
     let mut romeo = SmClient::log_in(&server, &trust, "romeo").await.unwrap();

@@ -17,7 +17,7 @@ async fn notification(socket: &UnixDatagram) -> String {
 }
 
 #[tokio::test]
-async fn systemd_hears_that_the_server_is_ready_lives_and_ends() {
+async fn systemd_receives_ready_watchdog_and_stopping() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
@@ -41,7 +41,7 @@ async fn systemd_hears_that_the_server_is_ready_lives_and_ends() {
 }
 
 #[tokio::test]
-async fn a_start_that_waits_for_the_store_says_so_and_asks_for_more_time() {
+async fn waiting_for_the_store_reports_status_and_extends_the_start_timeout() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();

@@ -89,7 +89,8 @@ impl ConfirmedLog {
         }
         self.make_account(server);
         // A writer stops only when the server is killed.
-        let write = async |(index, client)| self.write(client, index, &countdown).await.unwrap_err();
+        let write =
+            async |(index, client)| self.write(client, index, &countdown).await.unwrap_err();
         let kill = async {
             countdown.reached.notified().await;
             server.signal("KILL").unwrap();
@@ -177,7 +178,10 @@ impl ConfirmedLog {
             received.push(number(&client.hear().await.unwrap()));
         }
         client.log_out().await.unwrap();
-        assert!(received.is_sorted_by(|a, b| a < b), "out of order: {received:?}");
+        assert!(
+            received.is_sorted_by(|a, b| a < b),
+            "out of order: {received:?}"
+        );
         let received = BTreeSet::from_iter(received);
         let missing: Vec<_> = waiting.difference(&received).collect();
         assert!(missing.is_empty(), "missing for {name}: {missing:?}");

@@ -20,7 +20,7 @@ fn relays(port: &str, name: &str, password: &str) -> bool {
 }
 
 #[tokio::test]
-async fn believes_the_credentials_that_clients_are_given_xep_0215() {
+async fn coturn_accepts_the_issued_turn_credentials_xep_0215() {
     let port = free_address().unwrap().port().to_string();
     let mut turn = Command::new("turnserver");
     turn.args([
@@ -61,6 +61,10 @@ async fn believes_the_credentials_that_clients_are_given_xep_0215() {
     let service = services.children().next().unwrap();
     let attribute = |name| service.attribute(name).unwrap().to_owned();
     assert_eq!(attribute("port"), port);
-    assert!(relays(&port, &attribute("username"), &attribute("password")));
+    assert!(relays(
+        &port,
+        &attribute("username"),
+        &attribute("password")
+    ));
     assert!(!relays(&port, &attribute("username"), "another password"));
 }

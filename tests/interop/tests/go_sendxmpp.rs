@@ -5,8 +5,8 @@ use std::process::Command;
 
 use rookery_testkit::{Server, http};
 
+use crate::fixture::{InteropFixture, JULIET, ROMEO};
 use crate::process::ChildProcess;
-use crate::fixture::{JULIET, ROMEO, InteropFixture};
 
 /// Builds a go-sendxmpp command that trusts this CA.
 fn go_sendxmpp(fixture: &InteropFixture, account: &str, authority: &Path, direct: bool) -> Command {
@@ -66,7 +66,8 @@ async fn finds_the_upload_service_and_sends_a_file_xep_0363() {
     std::fs::write(&file, "Shall I compare thee").unwrap();
 
     let mut command = go_sendxmpp(&fixture, ROMEO, &fixture.authority(), false);
-    let (status, output) = ChildProcess::start(command.arg("--http-upload").arg(file).arg(JULIET)).end();
+    let (status, output) =
+        ChildProcess::start(command.arg("--http-upload").arg(file).arg(JULIET)).end();
     assert!(status.success(), "{output}");
 
     let message = juliet.hear().await.unwrap();
@@ -77,7 +78,7 @@ async fn finds_the_upload_service_and_sends_a_file_xep_0363() {
 }
 
 #[tokio::test]
-async fn refuses_a_server_whose_authority_it_does_not_trust() {
+async fn rejects_a_certificate_from_an_untrusted_ca() {
     let fixture = InteropFixture::start().await;
     for direct in [false, true] {
         let mut command = go_sendxmpp(&fixture, ROMEO, &fixture.other_authority(), direct);
@@ -90,7 +91,7 @@ async fn refuses_a_server_whose_authority_it_does_not_trust() {
 }
 
 #[tokio::test]
-async fn prints_the_messages_that_come_and_is_seen() {
+async fn listen_mode_sends_presence_and_prints_incoming_messages() {
     let fixture = InteropFixture::start().await;
     // A second resource watches for go-sendxmpp's presence. It must be available to receive it.
     let mut watch = fixture.server.log_in("juliet", "watch").await.unwrap();

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use rookery_testkit::{Server, free_address};
 
+use crate::fixture::InteropFixture;
 use crate::process::ChildProcess;
 use crate::slixmpp;
-use crate::fixture::InteropFixture;
 
 /// Builds the command that runs one scenario of a script against the URL `service`.
 fn scene(fixture: &InteropFixture, script: &str, scene: &str, service: &str) -> Command {
@@ -54,7 +54,7 @@ fn bosh(fixture: &InteropFixture) -> String {
 }
 
 #[tokio::test]
-async fn xmpp_js_takes_its_stream_up_again_over_websocket_rfc7395_s3_6() {
+async fn xmpp_js_resumes_its_stream_over_websocket_rfc7395_s3_6() {
     let fixture = InteropFixture::with_https(Some(free_address().unwrap())).await;
     let port = fixture.https.unwrap().port();
     let service = format!("wss://localhost:{port}/xmpp-websocket");
@@ -63,14 +63,14 @@ async fn xmpp_js_takes_its_stream_up_again_over_websocket_rfc7395_s3_6() {
 }
 
 #[tokio::test]
-async fn strophe_js_talks_over_websocket_and_bosh() {
+async fn strophe_js_chats_over_websocket_and_bosh() {
     let fixture = InteropFixture::start().await;
     play_at(&fixture, "strophe.mjs", "talk", &websocket(&fixture));
     play_at(&fixture, "strophe.mjs", "talk", &bosh(&fixture));
 }
 
 #[tokio::test]
-async fn stanza_js_talks_over_websocket_and_bosh() {
+async fn stanza_js_chats_over_websocket_and_bosh() {
     // Use a new server each time: stanza.js exits without acknowledging, so its messages would be redelivered.
     for service in [websocket, bosh] {
         let fixture = InteropFixture::start().await;
@@ -79,7 +79,7 @@ async fn stanza_js_talks_over_websocket_and_bosh() {
 }
 
 #[tokio::test]
-async fn a_newcomer_logs_in_chats_and_drops_a_picture_in_a_browser() {
+async fn a_browser_user_logs_in_chats_and_uploads_an_image() {
     let fixture = InteropFixture::start().await;
     // Upload URLs name 127.0.0.1, so they are of another origin than the page.
     let page = format!("http://localhost:{}/", fixture.server.http.port());
@@ -87,32 +87,32 @@ async fn a_newcomer_logs_in_chats_and_drops_a_picture_in_a_browser() {
 }
 
 #[tokio::test]
-async fn logs_in_and_comes_back_with_a_token_in_one_step() {
+async fn logs_in_with_sasl2_and_reconnects_with_a_fast_token() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "login.mjs", "in_one_step");
 }
 
 #[tokio::test]
-async fn finds_what_was_said_page_by_page() {
+async fn pages_through_the_message_archive() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "archive.mjs", "pages");
 }
 
 #[tokio::test]
-async fn sees_what_its_other_device_sends_and_receives() {
+async fn receives_carbons_from_its_other_device() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "devices.mjs", "carbons");
 }
 
 #[tokio::test]
-async fn is_killed_and_takes_its_stream_up_again() {
+async fn resumes_its_stream_after_being_killed() {
     let fixture = InteropFixture::start().await;
     play(&fixture, "devices.mjs", "killed");
     fixture.await_resumption().await;
 }
 
 #[tokio::test]
-async fn is_called_by_a_component_of_slixmpp_when_it_is_away() {
+async fn push_notifications_reach_a_slixmpp_component() {
     let fixture = InteropFixture::start().await;
     let mut service = ChildProcess::start(&mut slixmpp::scene(&fixture, "component.py", "is_told"));
     service.until("attached");

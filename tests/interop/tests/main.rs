@@ -4,10 +4,10 @@
 #![cfg(test)]
 
 mod coturn;
+mod fixture;
 mod go_sendxmpp;
 mod javascript;
 mod pebble;
 mod process;
 mod profanity;
 mod slixmpp;
-mod fixture;

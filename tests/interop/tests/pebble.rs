@@ -106,7 +106,7 @@ async fn log_line(server: &Server, text: &str, count: usize) -> String {
 }
 
 #[tokio::test]
-async fn signs_a_certificate_that_clients_are_shown_rfc_8555_section_8_3() {
+async fn the_server_obtains_and_presents_an_acme_certificate_rfc_8555_section_8_3() {
     let (http, data) = (free_address().unwrap(), tempfile::tempdir().unwrap());
     let Some(pebble) = Pebble::start(http.port()) else {
         return;
@@ -129,7 +129,7 @@ async fn signs_a_certificate_that_clients_are_shown_rfc_8555_section_8_3() {
 }
 
 #[tokio::test]
-async fn orders_again_only_when_due_or_when_the_authority_changes_rfc_9773() {
+async fn the_certificate_is_renewed_only_when_due_or_the_ca_changes_rfc_9773() {
     let (http, data) = (free_address().unwrap(), tempfile::tempdir().unwrap());
     let (Some(staging), Some(production)) =
         (Pebble::start(http.port()), Pebble::start(http.port()))

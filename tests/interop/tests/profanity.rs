@@ -7,8 +7,8 @@ use std::process::Command;
 use rookery_testkit::{Server, http};
 use rookery_xml::Element;
 
+use crate::fixture::{InteropFixture, JULIET};
 use crate::process::ChildProcess;
-use crate::fixture::{JULIET, InteropFixture};
 
 /// Starts Profanity with romeo's account, trusting an authority.
 fn profanity(fixture: &InteropFixture, authority: &Path) -> ChildProcess {
@@ -48,7 +48,7 @@ fn profanity(fixture: &InteropFixture, authority: &Path) -> ChildProcess {
 }
 
 #[tokio::test]
-async fn logs_in_sees_a_contact_and_talks_both_ways() {
+async fn logs_in_subscribes_and_exchanges_messages() {
     let fixture = InteropFixture::start().await;
     let mut juliet = fixture.server.log_in("juliet", "balcony").await.unwrap();
     juliet.become_available(0).await.unwrap();
@@ -129,7 +129,7 @@ async fn sends_a_file_to_a_friend_xep_0363() {
 }
 
 #[tokio::test]
-async fn refuses_a_server_whose_authority_it_does_not_trust() {
+async fn rejects_a_certificate_from_an_untrusted_ca() {
     let fixture = InteropFixture::start().await;
     let mut romeo = profanity(&fixture, &fixture.other_authority());
     romeo.write("/connect romeo\r");

@@ -5,8 +5,8 @@ use std::process::Command;
 
 use rookery_testkit::Server;
 
+use crate::fixture::{InteropFixture, SECRET};
 use crate::process::ChildProcess;
-use crate::fixture::{SECRET, InteropFixture};
 
 /// Builds the command that runs one scenario of a script.
 pub(crate) fn scene(fixture: &InteropFixture, script: &str, scene: &str) -> Command {
@@ -56,12 +56,12 @@ async fn logs_in_over_direct_tls_with_the_certificate_checked() {
 }
 
 #[tokio::test]
-async fn logs_in_by_each_mechanism_that_it_knows() {
+async fn logs_in_with_each_supported_sasl_mechanism() {
     play("login.py", "mechanisms").await;
 }
 
 #[tokio::test]
-async fn logs_in_with_tls_1_2_and_a_channel_binding_of_the_past() {
+async fn logs_in_with_tls_1_2_after_tls_unique_is_refused() {
     play("login.py", "tls_1_2").await;
 }
 
@@ -71,42 +71,42 @@ async fn is_refused_with_a_wrong_password() {
 }
 
 #[tokio::test]
-async fn refuses_a_server_whose_authority_it_does_not_trust() {
+async fn rejects_a_certificate_from_an_untrusted_ca() {
     play("login.py", "wrong_authority").await;
 }
 
 #[tokio::test]
-async fn keeps_a_roster_on_all_its_devices() {
+async fn syncs_the_roster_across_devices() {
     play("contacts.py", "roster").await;
 }
 
 #[tokio::test]
-async fn subscribes_and_sees_contacts_come_and_go() {
+async fn subscribes_and_receives_contact_presence() {
     play("contacts.py", "subscriptions").await;
 }
 
 #[tokio::test]
-async fn talks_both_ways_in_every_script() {
+async fn exchanges_unicode_messages() {
     play("chat.py", "both_ways").await;
 }
 
 #[tokio::test]
-async fn passes_encrypted_messages_on_untouched() {
+async fn encrypted_messages_arrive_unmodified() {
     play("chat.py", "secrets").await;
 }
 
 #[tokio::test]
-async fn reaches_the_device_that_is_meant() {
+async fn messages_are_routed_to_the_right_resource() {
     play("chat.py", "devices").await;
 }
 
 #[tokio::test]
-async fn hears_later_what_was_said_while_it_was_away() {
+async fn receives_offline_messages() {
     play("chat.py", "away").await;
 }
 
 #[tokio::test]
-async fn is_told_what_the_server_and_others_are_and_can_do() {
+async fn discovers_features_and_has_its_capabilities_verified() {
     let fixture = play("questions.py", "scene").await;
     // Its own disco#info response matches the capability hash that it advertised.
     let verified = "rookery_capabilities_answers_total{outcome=\"verified\"}";
@@ -114,37 +114,37 @@ async fn is_told_what_the_server_and_others_are_and_can_do() {
 }
 
 #[tokio::test]
-async fn keeps_out_whom_it_blocks() {
+async fn blocks_a_contact() {
     play("keeping.py", "blocking").await;
 }
 
 #[tokio::test]
-async fn shows_its_vcard_and_its_photo() {
+async fn publishes_a_vcard_with_a_photo() {
     play("keeping.py", "vcards").await;
 }
 
 #[tokio::test]
-async fn finds_its_bookmarks_again() {
+async fn stores_bookmarks_in_private_xml() {
     play("keeping.py", "private_data").await;
 }
 
 #[tokio::test]
-async fn tells_its_friends_when_it_left() {
+async fn contacts_can_query_last_activity() {
     play("keeping.py", "leaving").await;
 }
 
 #[tokio::test]
-async fn finds_what_was_said_page_by_page() {
+async fn pages_through_the_message_archive() {
     play("archive.py", "pages").await;
 }
 
 #[tokio::test]
-async fn has_nothing_archived_that_it_does_not_want() {
+async fn archive_preferences_are_honoured() {
     play("archive.py", "preferences").await;
 }
 
 #[tokio::test]
-async fn takes_by_itself_what_was_said_while_it_was_away() {
+async fn uses_flexible_offline_message_retrieval() {
     play("archive.py", "flexible_offline").await;
 }
 
@@ -156,40 +156,40 @@ async fn serves_a_domain_as_a_component() {
 }
 
 #[tokio::test]
-async fn is_no_component_with_a_wrong_secret() {
+async fn a_component_with_a_wrong_secret_is_refused() {
     let fixture = play("component.py", "is_refused").await;
     let refused = "rookery_component_attempts_total{outcome=\"not_authorized\"}";
     fixture.server.until_metric(refused, 1.0).await.unwrap();
 }
 
 #[tokio::test]
-async fn takes_the_place_of_an_older_component() {
+async fn a_new_component_connection_replaces_the_old_one() {
     play("component.py", "is_replaced").await;
 }
 
 #[tokio::test]
-async fn calls_devices_of_people_who_are_away() {
+async fn a_component_receives_push_notifications_for_offline_users() {
     play("component.py", "calls_devices").await;
 }
 
 #[tokio::test]
-async fn takes_its_stream_up_again_and_has_everything_once_and_in_order() {
+async fn resumes_its_stream_without_loss_duplicates_or_reordering() {
     let fixture = play("resumption.py", "lost_connection").await;
     fixture.await_resumption().await;
 }
 
 #[tokio::test]
-async fn lives_in_a_room_and_looks_after_it() {
+async fn joins_and_administers_a_room() {
     play("rooms.py", "life").await;
 }
 
 #[tokio::test]
-async fn sees_the_hats_that_people_have() {
+async fn sees_the_hats_of_room_occupants() {
     play("rooms.py", "hats").await;
 }
 
 #[tokio::test]
-async fn sees_avatars_and_tunes_of_its_friends() {
+async fn receives_avatars_and_tunes_of_contacts_over_pep() {
     play("eventing.py", "friends").await;
 }
 
@@ -199,7 +199,7 @@ async fn has_the_same_bookmarks_on_all_devices() {
 }
 
 #[tokio::test]
-async fn sends_a_picture_to_a_friend_xep_0363() {
+async fn shares_an_image_by_http_upload_xep_0363() {
     play("files.py", "picture").await;
 }
 
@@ -209,6 +209,6 @@ async fn sends_a_file_through_the_relay_xep_0065() {
 }
 
 #[tokio::test]
-async fn keeps_rosters_and_bookmarks_in_step_as_a_gateway() {
+async fn a_privileged_gateway_syncs_rosters_and_bookmarks() {
     play("component.py", "speaks_for_others").await;
 }

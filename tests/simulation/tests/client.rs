@@ -8,12 +8,12 @@ use rookery_session::stream_management::SmId;
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, Stanza, ns};
 use rookery_xml::Element;
 
+use crate::checker::StreamId;
 use crate::connection::{ToClient, ToServer, management};
-use crate::hazard::Hazard;
 use crate::context::RunContext;
+use crate::hazard::Hazard;
 use crate::mutant::Mutant;
 use crate::node::{PUBSUB, ROOMS, rooms};
-use crate::promises::StreamId;
 use crate::{inspect, stanzas};
 
 /// When a client acknowledges the stanzas that it receives.
@@ -153,7 +153,12 @@ impl Client {
     }
 
     /// Handles one item from the server. Returns false if the connection has closed.
-    pub(crate) fn read(&mut self, what: ToClient, on: Option<StreamId>, to_server: &mut VecDeque<ToServer>) -> bool {
+    pub(crate) fn read(
+        &mut self,
+        what: ToClient,
+        on: Option<StreamId>,
+        to_server: &mut VecDeque<ToServer>,
+    ) -> bool {
         match what {
             ToClient::Bound => {
                 self.stream = on.map(ClientStream::new);

@@ -19,11 +19,11 @@ use rookery_stanza::{BareJid, Condition, Stanza, ns};
 use rookery_xml::Element;
 use tokio::time::Instant;
 
-use crate::hazard::Hazard;
+use crate::checker::StreamId;
 use crate::context::RunContext;
-use crate::mutant::Mutant;
-use crate::promises::StreamId;
+use crate::hazard::Hazard;
 use crate::inspect;
+use crate::mutant::Mutant;
 
 /// An item that a client writes.
 #[derive(Debug)]
@@ -355,7 +355,9 @@ impl Handler<ToConnection> for SimulatedSocket {
                 find_session(&self.0, *request);
             }
             ToConnection::Resumed(answer) => connection.resumed(answer),
-            ToConnection::Deliver(batch) if connection.is_closed => connection.give_back(batch, true),
+            ToConnection::Deliver(batch) if connection.is_closed => {
+                connection.give_back(batch, true)
+            }
             ToConnection::Deliver(batch) => {
                 connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, false)));
             }
@@ -363,7 +365,9 @@ impl Handler<ToConnection> for SimulatedSocket {
             ToConnection::Kept(mut batch) => {
                 let is_again = connection.resumed.take() == Some(Instant::now());
                 if is_again {
-                    connection.context.record(Hazard::ResumedWithStanzasSentAgain);
+                    connection
+                        .context
+                        .record(Hazard::ResumedWithStanzasSentAgain);
                     if connection.context.has(Mutant::ResendBackwards) {
                         batch.reverse();
                     }

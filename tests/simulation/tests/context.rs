@@ -9,9 +9,9 @@ use parking_lot::{Mutex, MutexGuard};
 use rookery_stanza::BareJid;
 use tokio::time::sleep;
 
+use crate::checker::Checker;
 use crate::hazard::{Hazard, HazardCounts};
 use crate::mutant::Mutant;
-use crate::promises::Checker;
 use crate::random::Random;
 use crate::setup::Setup;
 

@@ -50,7 +50,9 @@ impl Disk {
     }
 
     pub(crate) fn append(&self, messages: Vec<NewRow>, is_durable: bool) -> Vec<Appended> {
-        self.0.lock().change(JournalEntry::Append(messages), is_durable)
+        self.0
+            .lock()
+            .change(JournalEntry::Append(messages), is_durable)
     }
 
     pub(crate) fn confirm(&self, account: &BareJid, rows: Vec<RowId>) {

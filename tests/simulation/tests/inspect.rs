@@ -3,7 +3,7 @@
 use rookery_delivery::{PeerMessage, Stanzas};
 use rookery_stanza::{BareJid, Jid, Kind, PresenceType, RowId, Stanza, ns};
 
-use crate::promises::StreamId;
+use crate::checker::StreamId;
 
 /// Parses the number of a message or request from its id.
 pub(crate) fn number(stanza: &Stanza) -> Option<u64> {
@@ -124,7 +124,11 @@ pub(crate) fn peer_message(message: &PeerMessage) -> String {
             format!("{} of {:?}", name(format!("{call:?}")), StreamId(key.id.0))
         }
         PeerMessage::ToSession(key, notice) => {
-            format!("{} for {:?}", name(format!("{notice:?}")), StreamId(key.id.0))
+            format!(
+                "{} for {:?}",
+                name(format!("{notice:?}")),
+                StreamId(key.id.0)
+            )
         }
         PeerMessage::Register(account, sessions) => {
             let sessions = sessions

@@ -15,22 +15,22 @@
 
 #![cfg(test)]
 
-mod push;
+mod checker;
 mod client;
 mod cluster;
 mod connection;
+mod context;
 mod disk;
 mod hazard;
-mod context;
+mod inspect;
 mod mutant;
 mod node;
-mod promises;
+mod push;
 mod random;
-mod inspect;
 mod scenarios;
 mod setup;
-mod stanzas;
 mod simulator;
+mod stanzas;
 
 use std::ops::Range;
 use std::thread;
@@ -38,8 +38,8 @@ use std::thread;
 use actix_rt::System;
 use tokio::runtime::Builder;
 
-use crate::hazard::{HazardCounts, MIN_OCCURRENCES};
 use crate::context::RunContext;
+use crate::hazard::{HazardCounts, MIN_OCCURRENCES};
 use crate::mutant::Mutant;
 use crate::setup::Setup;
 use crate::simulator::Simulator;
@@ -64,7 +64,13 @@ struct RunOutcome {
 
 /// Executes a generated run.
 fn run_seed(seed: u64, mutant: Option<Mutant>, is_verbose: bool) -> RunOutcome {
-    run(seed, Setup::of(seed), mutant, is_verbose, Simulator::generate)
+    run(
+        seed,
+        Setup::of(seed),
+        mutant,
+        is_verbose,
+        Simulator::generate,
+    )
 }
 
 /// Executes a script and the final checks on this thread. The clock advances only when all tasks are idle.
@@ -126,7 +132,7 @@ fn run_seeds(seeds: &Range<u64>) -> (Vec<String>, HazardCounts) {
 }
 
 #[test]
-fn every_promise_holds_whatever_happens() {
+fn guarantees_hold_under_random_faults() {
     if let Some(seed) = env_number("SIMULATION_SEED") {
         return assert_eq!(run_seed(seed, None, true).violation, None);
     }
@@ -154,9 +160,10 @@ fn every_promise_holds_whatever_happens() {
 }
 
 #[test]
-fn every_mistake_is_found() {
-    let find =
-        |mutant: Mutant| (0..MAX_RUNS_PER_MUTANT).find_map(|seed| run_seed(seed, Some(mutant), false).violation);
+fn every_mutant_is_detected() {
+    let find = |mutant: Mutant| {
+        (0..MAX_RUNS_PER_MUTANT).find_map(|seed| run_seed(seed, Some(mutant), false).violation)
+    };
     let missed = mutant::ALL.iter().filter(|mutant| {
         let found = find(**mutant);
         println!("{mutant:?}: {found:?}");
@@ -167,7 +174,7 @@ fn every_mistake_is_found() {
 }
 
 #[test]
-fn one_seed_is_one_history() {
+fn the_same_seed_gives_the_same_run() {
     let seeds = 0..env_number("SIMULATION_SEEDS").unwrap_or(DETERMINISM_RUNS);
     let differ = seeds.filter(|seed| run_seed(*seed, None, false) != run_seed(*seed, None, false));
     assert_eq!(differ.collect::<Vec<_>>(), [0; 0]);

@@ -7,10 +7,10 @@ use rookery_extension::{
 };
 use rookery_stanza::{Jid, StanzaError};
 
-use crate::hazard::Hazard;
 use crate::context::RunContext;
-use crate::node::NodeProcess;
+use crate::hazard::Hazard;
 use crate::inspect;
+use crate::node::NodeProcess;
 
 /// Feature that reports to the checker which messages trigger a push notification.
 #[derive(Debug)]

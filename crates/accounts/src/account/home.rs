@@ -296,7 +296,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_confirmation_passes_pending_writes_and_other_effects_do_not() {
+    fn only_confirmations_bypass_pending_writes() {
         let mut step = Step::default();
         step.now().push(Effect::Forget(SessionId(1)));
         let rows = vec![RowId::from_halves(1, 1)];

@@ -210,7 +210,7 @@ mod tests {
         clippy::disallowed_methods,
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
-    fn stanzas_that_wait_too_long_are_taken_out_and_nothing_else_is() {
+    fn take_overdue_removes_only_overdue_stanzas() {
         let credit = Credit::new(Load {
             stanzas: 10,
             bytes: 1000,
@@ -229,11 +229,7 @@ mod tests {
         inputs.push_back((Input::Expired(SessionId(1)), Cause::default()));
         assert_eq!(inputs.take_overdue(|_| at(0)).len(), 0);
         assert_eq!(inputs.take_overdue(|_| at(11)).len(), 2);
-        assert_eq!(
-            credit.in_flight().stanzas,
-            1,
-            "their credit is returned"
-        );
+        assert_eq!(credit.in_flight().stanzas, 1, "their credit is returned");
         assert_eq!(
             (inputs.len(), inputs.take_overdue(|_| at(60)).len()),
             (2, 1)
@@ -242,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_session_has_refused_is_taken_out_and_nothing_else_is() {
+    fn take_refused_removes_only_the_batches_of_that_session() {
         let refused = |session| Input::Refused {
             session: SessionId(session),
             why: RejectReason::Gone,
@@ -264,7 +260,7 @@ mod tests {
         clippy::disallowed_methods,
         reason = "the test needs an arbitrary instant and never sleeps"
     )]
-    fn a_message_that_was_returned_waits_until_its_sender_hears_of_it() {
+    fn a_bounced_message_is_never_overdue() {
         let (now, load) = (
             Instant::now(),
             Load {

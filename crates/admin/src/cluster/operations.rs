@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_drained_when_any_other_leads() {
+    fn draining_the_leader_succeeds_once_any_other_node_leads() {
         assert_eq!(drained(1), Response::Done);
         assert_eq!(drained(MAX_TRANSFER_ATTEMPTS), Response::Done);
         let reason = "node 3 was not elected in time".to_owned();

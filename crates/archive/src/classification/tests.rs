@@ -61,7 +61,7 @@ const ERROR: &str = "type='error'";
 
 #[test]
 #[rustfmt::skip]
-fn types_of_messages_by_rfc6121_s5_2_2_and_xep0160_s3() {
+fn each_message_type_has_its_treatment_by_rfc6121_s5_2_2_and_xep0160_s3() {
     let body = "<body>Call me but love</body>";
     check(&[
         ("RFC 6121 §5.2.2, normal", NORMAL, body, "A-C-", "AOCP"),
@@ -84,7 +84,7 @@ fn types_of_messages_by_rfc6121_s5_2_2_and_xep0160_s3() {
 
 #[test]
 #[rustfmt::skip]
-fn chat_states_are_neither_archived_nor_kept_but_copied_xep0085_s5_6() {
+fn chat_states_are_copied_but_neither_archived_nor_stored_offline_xep0085_s5_6() {
     let ns = "xmlns='http://jabber.org/protocol/chatstates'";
     let content = format!("<body>Who's there?</body><active {ns}/>");
     let composing = format!("<composing {ns}/>");
@@ -109,7 +109,7 @@ fn chat_states_are_neither_archived_nor_kept_but_copied_xep0085_s5_6() {
 
 #[test]
 #[rustfmt::skip]
-fn receipts_and_markers_are_archived_and_copied_and_wake_nobody_xep0184_s7_xep0333_s4() {
+fn receipts_and_markers_are_archived_and_copied_but_not_pushed_xep0184_s7_xep0333_s4() {
     let request = "<body>My lord, dispatch</body><request xmlns='urn:xmpp:receipts'/>";
     let received = "<received xmlns='urn:xmpp:receipts' id='richard2-4.1.247'/>";
     let markable = "<body>Hi. How are you?</body><markable xmlns='urn:xmpp:chat-markers:0'/>";
@@ -130,7 +130,7 @@ fn receipts_and_markers_are_archived_and_copied_and_wake_nobody_xep0184_s7_xep03
 
 #[test]
 #[rustfmt::skip]
-fn changes_of_earlier_messages_wake_nobody_xep0308_xep0424_xep0444() {
+fn corrections_reactions_and_retractions_are_not_pushed_xep0308_xep0424_xep0444() {
     let replace = "<body>But soft, what light</body><replace id='bad1' xmlns='urn:xmpp:message-correct:0'/>";
     let reaction = "<reactions id='744f' xmlns='urn:xmpp:reactions:0'><reaction>👋</reaction></reactions>\
                     <store xmlns='urn:xmpp:hints'/>";
@@ -150,7 +150,7 @@ fn changes_of_earlier_messages_wake_nobody_xep0308_xep0424_xep0444() {
 
 #[test]
 #[rustfmt::skip]
-fn calls_wake_devices_at_once_xep0353_s3() {
+fn call_proposals_are_pushed_at_once_xep0353_s3() {
     let call = |name: &str| {
         format!(
             "<{name} xmlns='urn:xmpp:jingle-message:0' id='ca3c'/><store xmlns='urn:xmpp:hints'/>"
@@ -169,7 +169,7 @@ fn calls_wake_devices_at_once_xep0353_s3() {
 
 #[test]
 #[rustfmt::skip]
-fn encrypted_bodies_are_bodies_xep0384_xep0380_xep0373_rfc3923() {
+fn encrypted_payloads_are_treated_as_bodies_xep0384_xep0380_xep0373_rfc3923() {
     let omemo = "<encrypted xmlns='urn:xmpp:omemo:2'><header sid='27183'/></encrypted><store xmlns='urn:xmpp:hints'/>";
     let old_omemo =
         "<encrypted xmlns='eu.siacs.conversations.axolotl'><header sid='1'/></encrypted>";
@@ -190,7 +190,7 @@ fn encrypted_bodies_are_bodies_xep0384_xep0380_xep0373_rfc3923() {
 
 #[test]
 #[rustfmt::skip]
-fn files_are_content_and_further_sources_of_them_wake_nobody_xep0066_xep0447() {
+fn shared_files_are_pushed_but_added_sources_are_not_xep0066_xep0447() {
     let oob =
         "<body>Yeah, but</body><x xmlns='jabber:x:oob'><url>http://www.jabber.org/</url></x>";
     let bare_oob = "<x xmlns='jabber:x:oob'><url>http://www.jabber.org/</url></x>";
@@ -233,7 +233,7 @@ fn invitations_are_copied_and_private_messages_only_when_sent_xep0280_s6_1() {
 
 #[test]
 #[rustfmt::skip]
-fn hints_change_what_the_table_says_xep0334_s4() {
+fn processing_hints_override_the_table_xep0334_s4() {
     let hinted = |hints: &[&str]| {
         let hints = hints
             .iter()
@@ -272,7 +272,7 @@ fn private_messages_are_not_copied_xep0280_s9() {
 }
 
 #[test]
-fn nothing_but_messages_is_treated() {
+fn presence_and_iq_get_no_treatment() {
     let presence = Stanza::presence(rookery_stanza::PresenceType::Available);
     let iq = Stanza::iq(rookery_stanza::IqType::Get, "1");
     assert_eq!(Treatment::of(&presence, Side::Recipient), Treatment::NONE);
@@ -315,7 +315,7 @@ proptest! {
     }
 
     #[test]
-    fn what_wakes_a_device_is_there_when_it_comes(
+    fn a_pushed_message_is_owed_unless_it_is_groupchat(
         chosen in prop::sample::subsequence(PAYLOADS, 0..=6),
         kind in prop::sample::select(&[CHAT, NORMAL, HEADLINE, GROUPCHAT, ERROR][..]),
     ) {

@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_depends_on_everything_and_shows_nothing() {
+    fn derived_ids_and_tokens_depend_on_every_input() {
         let client_secret = ClientSecret::new([1; 32]);
         let juliet = BareJid::parse("juliet@example.com").unwrap();
         let romeo = BareJid::parse("romeo@example.com").unwrap();

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn the_old_token_is_good_until_the_new_one_is_used_s_rotation() {
+    fn old_token_is_valid_until_the_new_one_is_used_s_rotation() {
         let mut client = client();
         use_token(&mut client, TokenSlot::Fresh, 1).unwrap();
         assert_eq!(seeds(&client), [None, Some(1)]);
@@ -172,14 +172,14 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_was_not_used_goes_when_another_is_given_s_rotation() {
+    fn unused_token_is_dropped_when_another_is_issued_s_rotation() {
         let mut client = client();
         issue_token(&mut client, 2, 1);
         assert_eq!(seeds(&client), [Some(2), None]);
     }
 
     #[test]
-    fn a_token_is_good_for_its_mechanism_its_time_and_its_password() {
+    fn token_is_bound_to_its_mechanism_lifetime_and_password() {
         let client = client();
         assert!(at(&client, TokenSlot::Fresh, "HT-SHA-256-EXPR").is_none());
         let mut late = client.clone();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_has_to_grow_s_client_authenticates_using_fast() {
+    fn replay_counter_must_increase_s_client_authenticates_using_fast() {
         let mut client = client();
         let count = |count| TokenUse {
             count: Some(count),
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_token_is_due_by_the_age_of_the_one_in_use() {
+    fn rotation_is_due_by_the_age_of_the_current_token() {
         let mut client = client();
         assert_eq!(due(&client, &config(), 50), None);
         use_token(&mut client, TokenSlot::Fresh, 1).unwrap();

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_first_message_are_found() {
+    fn client_first_message_is_parsed_into_its_fields() {
         let message = first("p=tls-exporter,a=o=2Cx,n=us=3Der,r=abc,x=1=2,Y=z").unwrap();
         assert_eq!(message.gs2_header, "p=tls-exporter,a=o=2Cx,");
         assert_eq!(message.flag, Flag::Required("tls-exporter"));
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_final_message_are_found() {
+    fn client_final_message_is_parsed_into_its_fields() {
         let message = last("c=biws,r=abc,x=1,p=AAEC").unwrap();
         assert_eq!(message.without_proof, "c=biws,r=abc,x=1");
         assert_eq!(message.channel_binding, "biws");
@@ -292,7 +292,7 @@ mod tests {
         }
 
         #[test]
-        fn names_survive_their_encoding(name in "[^\0]{1,40}") {
+        fn usernames_round_trip_through_escaping(name in "[^\0]{1,40}") {
             let encoded = name.replace('=', "=3D").replace(',', "=2C");
             let message = format!("n,a={encoded},n={encoded},r=abc");
             let read = ClientFirst::parse(message.as_bytes()).unwrap();

@@ -54,7 +54,7 @@ fn contact(jid: &str) -> RosterItem {
 }
 
 #[tokio::test]
-async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
+async fn deleting_an_account_leaves_a_removal_notice_for_its_contacts() {
     let (store, accounts) = accounts();
     let names = [
         "romeo@localhost",
@@ -109,7 +109,7 @@ async fn whoever_has_to_do_with_an_account_has_a_note_before_it_is_gone() {
 }
 
 #[tokio::test]
-async fn an_account_lives_from_its_making_to_its_end() {
+async fn account_can_be_created_updated_listed_and_deleted() {
     let (_, accounts) = accounts();
     let made = accounts
         .create("Juliet@localhost", "pencil".to_owned())
@@ -172,7 +172,7 @@ async fn addresses_that_rfc_7622_does_not_allow_are_refused() {
 }
 
 #[tokio::test]
-async fn an_import_answers_for_each_account_in_order() {
+async fn import_returns_a_result_for_each_account_in_order() {
     let (_, accounts) = accounts();
     accounts
         .create("user1@localhost", "pencil".to_owned())
@@ -201,7 +201,7 @@ async fn an_import_answers_for_each_account_in_order() {
 }
 
 #[tokio::test]
-async fn a_store_that_fails_fails_what_was_to_be_written() {
+async fn store_failure_is_reported_for_each_valid_import_entry() {
     let (store, accounts) = accounts();
     store.fail(Some(StoreError::Unavailable("full".to_owned())));
     let list = vec![

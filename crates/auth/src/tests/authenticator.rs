@@ -131,7 +131,7 @@ async fn a_client_logs_in_by_scram() {
 }
 
 #[tokio::test]
-async fn a_client_logs_in_by_plain_with_its_password_hashed_elsewhere() {
+async fn plain_login_accepts_only_the_right_password() {
     let server = Server::new().await;
     let (_, reply) = server.plain(server.login(), "\0juliet\0pencil").await;
     assert!(matches!(reply, Reply::Success(_)), "{reply:?}");
@@ -141,7 +141,7 @@ async fn a_client_logs_in_by_plain_with_its_password_hashed_elsewhere() {
 }
 
 #[tokio::test]
-async fn an_unknown_user_is_challenged_like_a_known_one_and_always_alike() {
+async fn unknown_user_gets_a_stable_decoy_challenge() {
     let server = Server::new().await;
     let ask = async |name: &str| {
         let request = start("SCRAM-SHA-1", Some(&format!("n,,n={name},r=abc")));
@@ -223,7 +223,7 @@ async fn a_store_that_fails_is_a_temporary_failure_by_rfc_6120_s6_5_11() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_address_that_guesses_has_to_wait() {
+async fn repeated_failures_throttle_the_ip_address() {
     let server = Server::new().await;
     for _ in 0..3 {
         let (_, reply) = server.plain(server.login(), "\0juliet\0wrong").await;
@@ -255,7 +255,7 @@ async fn an_address_that_guesses_has_to_wait() {
 }
 
 #[tokio::test]
-async fn a_guess_under_way_is_refused_once_the_address_has_to_wait() {
+async fn exchange_in_progress_fails_once_its_ip_address_is_throttled() {
     let server = Server::new().await;
     let request = start("SCRAM-SHA-1", Some("n,,n=juliet,r=abc"));
     let (early, reply) = server.step(server.login(), request).await;
@@ -310,7 +310,7 @@ async fn nonces_are_fresh() {
 }
 
 #[tokio::test]
-async fn what_the_features_list_is_what_a_login_knows() {
+async fn advertised_mechanisms_match_those_of_the_login() {
     let server = Server::new().await;
     let listed = server
         .authenticator
@@ -322,7 +322,7 @@ async fn what_the_features_list_is_what_a_login_knows() {
 }
 
 #[tokio::test]
-async fn a_login_succeeds_when_the_client_has_a_session_and_not_before() {
+async fn login_counts_as_a_success_only_once_it_has_a_session() {
     let server = Server::new().await;
     let login = server.login();
     let authenticated = server.authenticator.authenticated(&login, Mechanism::Plain);

@@ -86,7 +86,7 @@ fn without_an_initial_response_an_empty_challenge_comes_first_by_rfc_4422_s3() {
 }
 
 #[test]
-fn plain_takes_the_right_password_and_no_other() {
+fn plain_accepts_only_the_right_password() {
     let context = context(Some(tls()));
     assert_eq!(success(plain(&context, "\0juliet\0pencil")).data, None);
     assert_eq!(
@@ -119,7 +119,7 @@ fn plain_takes_the_right_password_and_no_other() {
 }
 
 #[test]
-fn one_may_act_as_oneself_only_by_rfc_6120_s6_3_8() {
+fn authzid_must_be_the_authenticated_account_by_rfc_6120_s6_3_8() {
     let context = context(Some(tls()));
     success(plain(&context, "juliet@localhost\0juliet\0pencil"));
     for authzid in [
@@ -147,7 +147,7 @@ fn one_may_act_as_oneself_only_by_rfc_6120_s6_3_8() {
 }
 
 #[test]
-fn external_needs_an_account_beside_the_certificate_by_xep_0178() {
+fn external_requires_an_existing_account_by_xep_0178() {
     let context = context(Some(certified(&["juliet@localhost", "nobody@localhost"])));
     let external = |message: &[u8]| begin(Mechanism::External, &context, message).1;
     assert_eq!(
@@ -166,7 +166,7 @@ fn external_needs_an_account_beside_the_certificate_by_xep_0178() {
 }
 
 #[test]
-fn anonymous_makes_up_an_account_at_once_by_xep_0175() {
+fn anonymous_generates_an_account_without_a_challenge_by_xep_0175() {
     let context = context(None);
     let mut exchange = Exchange::new(Mechanism::Anonymous, Entropy([0xAB; 24]));
     let account = success(exchange.invite(&context)).account;
@@ -182,7 +182,7 @@ fn anonymous_makes_up_an_account_at_once_by_xep_0175() {
 }
 
 #[test]
-fn an_exchange_that_is_over_or_waits_takes_no_message() {
+fn finished_or_pending_exchange_rejects_messages() {
     let context = context(Some(tls()));
     let (mut exchange, outcome) = begin(Mechanism::Plain, &context, b"\0juliet\0pencil");
     success(outcome);
@@ -222,7 +222,7 @@ fn a_final_message_cannot_come_first() {
 }
 
 #[test]
-fn an_unknown_user_takes_the_same_way_and_work_as_a_known_one_by_rfc_6120_s6_5_10() {
+fn unknown_user_costs_the_same_work_as_a_known_one_by_rfc_6120_s6_5_10() {
     let context = context(Some(tls()));
     let cost = |name: &str| work::of(|| plain(&context, &format!("\0{name}\0wrong")));
     let (known, outcome) = cost("juliet");
@@ -244,7 +244,7 @@ fn an_unknown_user_takes_the_same_way_and_work_as_a_known_one_by_rfc_6120_s6_5_1
 }
 
 #[test]
-fn nothing_that_is_logged_holds_a_secret() {
+fn debug_output_contains_no_secrets() {
     let context = context(Some(tls()));
     let mut exchange = Exchange::new(Mechanism::Plain, Entropy([9; 24]));
     let outcome = exchange.receive(&context, b"\0juliet\0pencil");

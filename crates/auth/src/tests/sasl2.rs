@@ -169,7 +169,7 @@ fn count(count: u64) -> TokenUse {
 }
 
 #[tokio::test]
-async fn a_client_that_names_itself_is_known_again_xep_0386() {
+async fn same_user_agent_id_gets_the_same_client_id_and_resource_xep_0386() {
     let server = Server::new().await;
     let grants = async |wishes| success(server.plain(wishes).await.1).grants;
     let first = grants(agent()).await;
@@ -187,7 +187,7 @@ async fn a_client_that_names_itself_is_known_again_xep_0386() {
 }
 
 #[tokio::test]
-async fn the_header_of_the_stream_has_to_be_true_xep_0388() {
+async fn stream_header_from_must_match_the_account_xep_0388() {
     let server = Server::new().await;
     let from = async |from: &str| {
         let wishes = Sasl2Options {
@@ -205,7 +205,7 @@ async fn the_header_of_the_stream_has_to_be_true_xep_0388() {
 }
 
 #[tokio::test]
-async fn a_token_is_good_for_logins_and_shows_the_servers_as_well_xep_0484() {
+async fn token_login_authenticates_both_client_and_server_xep_0484() {
     let server = Server::new().await;
     for (mechanism, binding) in [(BOUND, &[7u8; 32][..]), (UNBOUND, &[])] {
         let GrantedToken { token, .. } = server.token(mechanism).await;
@@ -226,7 +226,7 @@ async fn a_token_is_good_for_logins_and_shows_the_servers_as_well_xep_0484() {
 }
 
 #[tokio::test]
-async fn a_token_is_good_for_its_mechanism_its_account_and_its_client_only_xep_0484() {
+async fn token_is_bound_to_its_mechanism_account_and_client_xep_0484() {
     let server = Server::new().await;
     let GrantedToken { token, .. } = server.token(BOUND).await;
     let refused = SaslCondition::CredentialsExpired;
@@ -264,7 +264,7 @@ async fn a_token_is_good_for_its_mechanism_its_account_and_its_client_only_xep_0
 }
 
 #[tokio::test]
-async fn whoever_guesses_tokens_is_not_heard_for_long() {
+async fn token_guessing_is_throttled() {
     let server = Server::with(|config| config.failures_per_address = 3).await;
     for _ in 0..3 {
         let refused = server.fast(UNBOUND, "guessed", default_use()).await;
@@ -275,7 +275,7 @@ async fn whoever_guesses_tokens_is_not_heard_for_long() {
 }
 
 #[tokio::test]
-async fn whoever_has_a_token_says_so_and_who_it_is_xep_0484() {
+async fn token_login_requires_the_fast_element_and_a_user_agent_id_xep_0484() {
     let server = Server::new().await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let message = initiate("juliet", &token, &[]);
@@ -290,7 +290,7 @@ async fn whoever_has_a_token_says_so_and_who_it_is_xep_0484() {
 }
 
 #[tokio::test]
-async fn tokens_end_with_the_password_and_with_the_account_xep_0484() {
+async fn password_change_and_account_deletion_invalidate_tokens_xep_0484() {
     let server = Server::new().await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     server.change_password().await;
@@ -351,7 +351,7 @@ async fn a_client_can_log_out_and_gets_no_token_then_xep_0484() {
 }
 
 #[tokio::test]
-async fn a_count_is_good_once_xep_0484() {
+async fn replay_counter_value_is_accepted_only_once_xep_0484() {
     let server = Server::new().await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let both = tokio::join!(
@@ -371,7 +371,7 @@ async fn a_count_is_good_once_xep_0484() {
 }
 
 #[tokio::test]
-async fn nobody_gets_a_token_for_what_is_not_offered_or_without_a_name_xep_0484() {
+async fn no_token_is_issued_for_unknown_mechanisms_or_unidentified_clients_xep_0484() {
     let server = Server::new().await;
     let unknown = Sasl2Options {
         token: Some("HT-SHA-256-UNIQ".to_owned()),
@@ -393,7 +393,7 @@ async fn nobody_gets_a_token_for_what_is_not_offered_or_without_a_name_xep_0484(
 }
 
 #[tokio::test]
-async fn a_store_that_fails_gives_no_token_and_takes_none() {
+async fn token_login_fails_temporarily_while_the_store_is_down() {
     let server = Server::new().await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let down = StoreError::Unavailable("busy".to_owned());
@@ -407,7 +407,7 @@ async fn a_store_that_fails_gives_no_token_and_takes_none() {
 }
 
 #[tokio::test]
-async fn an_account_has_as_many_clients_as_it_may() {
+async fn clients_beyond_the_per_account_limit_are_evicted() {
     let server = Server::with(|config| config.clients.per_account = 2).await;
     for client in ["a", "b", "c"] {
         let wishes = Sasl2Options {
@@ -444,7 +444,7 @@ async fn clients_are_remembered_unless_the_operator_does_not_want_that_xep_0494(
 }
 
 #[tokio::test]
-async fn access_is_taken_back_from_who_does_not_know_the_password_xep_0494() {
+async fn client_can_be_revoked_only_if_it_lacks_the_current_password_xep_0494() {
     let server = Server::new().await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let clients = server.authenticator.clients();
@@ -467,7 +467,7 @@ async fn access_is_taken_back_from_who_does_not_know_the_password_xep_0494() {
 }
 
 #[tokio::test]
-async fn a_client_that_changed_the_password_itself_knows_it_xep_0494() {
+async fn client_that_changed_the_password_cannot_be_revoked_xep_0494() {
     let server = Server::new().await;
     server.token(UNBOUND).await;
     let clients = server.authenticator.clients();
@@ -499,7 +499,7 @@ fn salted(hash: ScramHash, asked: Reply) -> Element {
 }
 
 #[tokio::test]
-async fn a_client_makes_the_keys_that_are_outdated_one_after_the_other_xep_0480() {
+async fn upgrade_tasks_replace_outdated_keys_one_at_a_time_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let wishes = upgrading(&["UPGR-SCRAM-SHA-256", "UPGR-SCRAM-SHA-512", "UPGR-BLOOP"]);
     let (mut login, mut reply) = server.plain(wishes).await;
@@ -526,7 +526,7 @@ async fn import_keys(server: &Server, kept: Credentials) {
 }
 
 #[tokio::test]
-async fn an_account_with_keys_for_one_mechanism_gets_those_for_the_others_xep_0480() {
+async fn upgrade_task_adds_keys_for_a_missing_mechanism_xep_0480() {
     let server = Server::new().await;
     import_keys(
         &server,
@@ -558,7 +558,7 @@ async fn an_account_with_keys_for_one_mechanism_gets_those_for_the_others_xep_04
 }
 
 #[tokio::test]
-async fn an_account_without_the_oldest_keys_gets_all_others_and_a_token_that_is_good_xep_0480() {
+async fn account_without_sha_1_keys_is_upgraded_and_gets_a_valid_token_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     import_keys(
         &server,
@@ -590,7 +590,7 @@ async fn an_account_without_the_oldest_keys_gets_all_others_and_a_token_that_is_
 }
 
 #[tokio::test]
-async fn keys_are_made_by_who_knows_the_password_only_xep_0480() {
+async fn token_login_gets_no_upgrade_task_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let GrantedToken { token, .. } = server.token(UNBOUND).await;
     let wishes = Sasl2Options {
@@ -602,7 +602,7 @@ async fn keys_are_made_by_who_knows_the_password_only_xep_0480() {
 }
 
 #[tokio::test]
-async fn a_task_that_goes_wrong_fails_the_login_xep_0388() {
+async fn failed_upgrade_task_fails_the_login_xep_0388() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let begin = async || server.plain(upgrading(&["UPGR-SCRAM-SHA-256"])).await.0;
     let next = || Request::Next("UPGR-SCRAM-SHA-256".to_owned());
@@ -629,7 +629,7 @@ async fn a_task_that_goes_wrong_fails_the_login_xep_0388() {
 }
 
 #[tokio::test]
-async fn keys_of_a_password_that_was_changed_meanwhile_are_dropped_xep_0480() {
+async fn upgraded_keys_are_discarded_after_a_concurrent_password_change_xep_0480() {
     let server = Server::with(|config| config.iterations = ITERATIONS * 2).await;
     let (login, _) = server.plain(upgrading(&["UPGR-SCRAM-SHA-256"])).await;
     let next = Request::Next("UPGR-SCRAM-SHA-256".to_owned());
@@ -642,7 +642,7 @@ async fn keys_of_a_password_that_was_changed_meanwhile_are_dropped_xep_0480() {
 }
 
 #[tokio::test]
-async fn tokens_last_as_long_as_the_operator_says_xep_0484() {
+async fn token_expiry_follows_the_configured_lifetime_xep_0484() {
     let fast = FastConfig {
         lifetime_seconds: 100,
         rotation_seconds: 10,

@@ -114,7 +114,7 @@ fn the_first_messages_of_the_example_of_xep_0474() {
 }
 
 #[test]
-fn a_client_of_its_own_and_the_server_prove_themselves_to_each_other() {
+fn independent_client_and_server_authenticate_each_other() {
     let facts = tls();
     for (mechanism, hash) in SCRAM {
         let plus = mechanism.is_plus();
@@ -142,7 +142,7 @@ fn a_client_of_its_own_and_the_server_prove_themselves_to_each_other() {
 }
 
 #[test]
-fn prepared_forms_of_a_password_are_one() {
+fn scram_accepts_a_password_with_the_same_saslprep_form() {
     let hash = ScramHash::Sha256;
     let salts = Salts {
         sha1: [1; 16],
@@ -191,7 +191,7 @@ fn an_unknown_user_costs_as_many_hashes_as_a_known_one() {
 }
 
 #[test]
-fn y_where_plus_was_offered_is_a_downgrade_by_rfc_5802_s6() {
+fn gs2_flag_y_is_a_downgrade_if_plus_was_offered_by_rfc_5802_s6() {
     let facts = tls();
     let offered = Channel {
         plus: false,
@@ -207,7 +207,7 @@ fn y_where_plus_was_offered_is_a_downgrade_by_rfc_5802_s6() {
 }
 
 #[test]
-fn the_flag_has_to_go_with_the_mechanism() {
+fn gs2_flag_must_match_the_mechanism() {
     let facts = tls();
     let refusal = |plus, plus_offered, message: &str| {
         let channel = Channel {
@@ -265,7 +265,7 @@ fn a_client_that_is_bound_to_another_channel_is_refused() {
 }
 
 #[test]
-fn a_header_changed_on_the_way_is_noticed() {
+fn tampered_gs2_header_is_detected() {
     let hash = ScramHash::Sha256;
     // The client sent `y`; an attacker changed it to `n`, so that the server does not object.
     let client = Client {
@@ -310,7 +310,7 @@ fn a_proof_of_another_length_is_refused() {
 }
 
 #[test]
-fn lists_shortened_on_the_way_are_noticed_by_the_client_by_xep_0474() {
+fn client_detects_a_tampered_mechanism_list_by_xep_0474() {
     let hash = ScramHash::Sha256;
     let context = context(Some(tls()));
     let whole = "ANONYMOUS\u{1E}PLAIN\u{1E}SCRAM-SHA-1\u{1E}SCRAM-SHA-1-PLUS\u{1E}SCRAM-SHA-256\
@@ -342,7 +342,9 @@ fn lists_shortened_on_the_way_are_noticed_by_the_client_by_xep_0474() {
         shortened.listed.as_ref().unwrap().as_bytes(),
     ));
     let (server, message) = answer(&shortened, &real_hash);
-    let message = String::from_utf8(message).unwrap().replace(&real_hash, &forged);
+    let message = String::from_utf8(message)
+        .unwrap()
+        .replace(&real_hash, &forged);
     let proof = shortened.last(message.as_bytes()).unwrap().message;
     assert_eq!(server.finish(proof.as_bytes()), Err(ScramError::Proof));
 }

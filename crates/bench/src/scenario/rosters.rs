@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_agreed_to_and_nothing_else_is() {
+    fn only_subscription_requests_are_approved() {
         let mut answers = Vec::new();
         agree(b"<presence from='a@b' type='subscribe'/>", &mut answers);
         agree(b"<presence type=\"subscribe\" from=\"c@d\"/>", &mut answers);

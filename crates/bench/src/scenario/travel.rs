@@ -239,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_is_first_in_turn_was_promised_one_more() {
+    fn round_robin_gives_the_remainder_to_the_first_recipients() {
         let written = WriterTotals {
             acknowledged: 5,
             refused: 0,

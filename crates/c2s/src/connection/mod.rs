@@ -320,7 +320,7 @@ impl Phase {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn an_idle_connection_takes_a_kibibyte_beside_its_tls() {
+    fn idle_connection_takes_at_most_1_kib_excluding_tls() {
         let size = size_of::<super::Connection>();
         assert!(size <= 1024, "{size}");
     }

@@ -21,7 +21,7 @@ fn chat(id: &str, size: usize) -> Delivery {
 }
 
 #[test]
-fn stanzas_of_one_client_are_handed_over_in_order_and_stamped() {
+fn stanzas_reach_the_home_in_order_with_from_stamped() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     let jid = client.log_in();
@@ -44,7 +44,7 @@ fn stanzas_of_one_client_are_handed_over_in_order_and_stamped() {
 }
 
 #[test]
-fn what_a_dead_client_did_not_get_is_given_back_in_order() {
+fn undelivered_stanzas_are_returned_in_order_after_a_reset() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -68,7 +68,7 @@ fn what_a_dead_client_did_not_get_is_given_back_in_order() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_told_and_costs_no_more_than_its_budget() {
+fn slow_reader_is_closed_with_policy_violation_at_its_budget() {
     let fixture = Fixture::start(|config| config.session.max_outgoing_bytes = 1_000_000);
     let mut client = fixture.client();
     client.log_in();
@@ -92,7 +92,7 @@ fn a_client_that_does_not_read_is_told_and_costs_no_more_than_its_budget() {
 }
 
 #[test]
-fn a_session_whose_resource_is_taken_goes_at_once_and_is_told_conflict_s7_7_2_2() {
+fn replaced_session_ends_immediately_with_conflict_s7_7_2_2() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -108,7 +108,7 @@ fn a_session_whose_resource_is_taken_goes_at_once_and_is_told_conflict_s7_7_2_2(
 }
 
 #[test]
-fn when_the_node_stops_what_was_delivered_before_is_flushed() {
+fn pending_stanzas_are_flushed_on_shutdown() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -121,7 +121,7 @@ fn when_the_node_stops_what_was_delivered_before_is_flushed() {
 }
 
 #[test]
-fn when_the_node_stops_a_client_may_finish_what_it_has_to_say_s4_4() {
+fn stanzas_are_still_accepted_after_system_shutdown_s4_4() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -132,7 +132,7 @@ fn when_the_node_stops_a_client_may_finish_what_it_has_to_say_s4_4() {
 }
 
 #[test]
-fn clients_without_a_session_are_told_that_the_node_stops_s4_9_3_18() {
+fn unbound_clients_get_system_shutdown_s4_9_3_18() {
     let fixture = Fixture::start(|_| {});
     let (mut stranger, mut unbound) = (fixture.client(), fixture.client());
     stranger.open();
@@ -149,7 +149,7 @@ fn clients_without_a_session_are_told_that_the_node_stops_s4_9_3_18() {
 }
 
 #[test]
-fn what_a_client_says_while_it_has_much_to_read_is_heard_once_it_has_read() {
+fn input_is_processed_after_a_large_output_backlog_drains() {
     let fixture = Fixture::start(|config| config.session.max_outgoing_bytes = 64_000_000);
     let mut client = fixture.client();
     client.log_in();
@@ -171,7 +171,7 @@ fn what_a_client_says_while_it_has_much_to_read_is_heard_once_it_has_read() {
 }
 
 #[test]
-fn nothing_is_read_from_a_client_that_leaves_the_answers_to_its_faults_unread() {
+fn unread_error_replies_pause_reading_from_the_client() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -181,12 +181,15 @@ fn nothing_is_read_from_a_client_that_leaves_the_answers_to_its_faults_unread() 
     let mut sent = 0;
     while client.try_send(&faults) {
         sent += 1;
-        assert!(sent < 2_000, "the server read 136 MB and buffered the replies");
+        assert!(
+            sent < 2_000,
+            "the server read 136 MB and buffered the replies"
+        );
     }
 }
 
 #[test]
-fn what_a_client_says_last_is_handed_over_before_its_session_ends() {
+fn last_stanza_is_submitted_before_the_session_ends() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -201,7 +204,7 @@ fn what_a_client_says_last_is_handed_over_before_its_session_ends() {
 }
 
 #[test]
-fn session_that_has_ended_leaves_to_its_home_what_comes_later_s10_1() {
+fn ended_session_rejects_further_deliveries_s10_1() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -214,7 +217,7 @@ fn session_that_has_ended_leaves_to_its_home_what_comes_later_s10_1() {
 }
 
 #[test]
-fn a_client_that_closes_its_stream_and_stays_is_disconnected_s4_4() {
+fn socket_is_closed_after_the_client_closes_its_stream_s4_4() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -224,7 +227,7 @@ fn a_client_that_closes_its_stream_and_stays_is_disconnected_s4_4() {
 }
 
 #[test]
-fn a_client_that_says_more_than_is_heard_still_reads_why_its_stream_ended_s4_9() {
+fn stream_error_reaches_a_client_despite_unread_input_s4_9() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -237,7 +240,7 @@ fn a_client_that_says_more_than_is_heard_still_reads_why_its_stream_ended_s4_9()
 }
 
 #[test]
-fn confirmed_rows_were_written() {
+fn logged_messages_are_confirmed_once_written_to_the_socket() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -257,7 +260,7 @@ fn confirmed_rows_were_written() {
 }
 
 #[test]
-fn nothing_is_read_from_a_client_whose_stanzas_are_not_settled() {
+fn in_flight_stanza_limit_pauses_reading_from_the_client() {
     let fixture = Fixture::start(|config| config.session.max_in_flight_stanzas = 10);
     fixture.hold_permits();
     let mut client = fixture.client();
@@ -276,7 +279,7 @@ fn nothing_is_read_from_a_client_whose_stanzas_are_not_settled() {
 }
 
 #[test]
-fn a_resource_that_is_bound_after_its_client_has_left_is_given_back() {
+fn resource_bound_after_a_disconnect_is_released() {
     let fixture = Fixture::start(|config| config.stream.negotiation_timeout_seconds = 3);
     fixture.hold_binds();
     let mut client = fixture.client();
@@ -289,7 +292,7 @@ fn a_resource_that_is_bound_after_its_client_has_left_is_given_back() {
 }
 
 #[test]
-fn a_client_that_ends_its_side_has_not_reset_the_connection() {
+fn orderly_tcp_close_is_not_counted_as_a_reset() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
     client.log_in();
@@ -309,7 +312,7 @@ fn a_client_that_ends_its_side_has_not_reset_the_connection() {
 }
 
 #[test]
-fn nothing_is_read_from_a_client_whose_few_large_stanzas_are_not_settled() {
+fn in_flight_byte_limit_pauses_reading_from_the_client() {
     let fixture = Fixture::start(|config| config.session.max_in_flight_bytes = 100_000);
     fixture.hold_permits();
     let mut client = fixture.client();
@@ -344,7 +347,7 @@ fn more_connections_than_allowed_are_closed() {
 }
 
 #[test]
-fn a_node_that_is_short_of_memory_takes_neither_connections_nor_logins_s4_9_3_17() {
+fn node_that_is_short_of_memory_rejects_connections_and_logins_s4_9_3_17() {
     let fixture = Fixture::start(|_| {});
     let (mut inside, mut halfway) = (fixture.client(), fixture.client());
     inside.log_in();
@@ -389,7 +392,7 @@ fn a_client_that_sends_faster_than_its_rate_is_slowed_and_loses_nothing_s13_12()
 }
 
 #[test]
-fn a_tls_handshake_that_does_not_go_on_is_given_up() {
+fn stalled_tls_handshake_times_out() {
     let fixture = Fixture::start(|config| {
         config.direct.address.clone_from(&config.starttls.address);
         config.stream.negotiation_timeout_seconds = 1;
@@ -411,7 +414,7 @@ fn behind_a_proxy(config: &mut rookery_c2s::Config) {
 }
 
 #[test]
-fn limits_concern_the_clients_of_a_trusted_proxy_and_not_the_proxy() {
+fn limits_apply_to_client_addresses_behind_a_trusted_proxy() {
     let fixture = Fixture::start(behind_a_proxy);
     let v2 = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xc0\0\x02\x02\x7f\0\0\x01\x10\0\x14\x66";
     let (mut one, mut two) = (fixture.client(), fixture.client());
@@ -431,7 +434,7 @@ fn limits_concern_the_clients_of_a_trusted_proxy_and_not_the_proxy() {
 }
 
 #[test]
-fn a_trusted_proxy_that_does_not_say_whom_it_speaks_for_is_refused() {
+fn trusted_proxy_without_a_valid_proxy_header_is_rejected() {
     let fixture = Fixture::start(behind_a_proxy);
     for garbage in ["<?xml version='1.0'?>", "PROXY TCP4 nobody\r\n"] {
         let mut client = fixture.client();
@@ -443,7 +446,7 @@ fn a_trusted_proxy_that_does_not_say_whom_it_speaks_for_is_refused() {
 }
 
 #[test]
-fn silent_connections_of_a_proxy_do_not_keep_others_out() {
+fn idle_proxy_connections_do_not_block_logins() {
     let fixture = Fixture::start(|config| {
         behind_a_proxy(config);
         config.limits.logins_in_progress = 2;
@@ -455,7 +458,7 @@ fn silent_connections_of_a_proxy_do_not_keep_others_out() {
 }
 
 #[test]
-fn a_proxy_that_is_being_set_up_may_leave_its_header_out() {
+fn proxy_header_can_be_configured_as_optional() {
     let fixture = Fixture::start(|config| {
         behind_a_proxy(config);
         config.starttls.proxy_protocol.header = rookery_c2s::ProxyHeader::Optional;
@@ -467,7 +470,7 @@ fn a_proxy_that_is_being_set_up_may_leave_its_header_out() {
 }
 
 #[test]
-fn a_header_from_somebody_who_is_not_trusted_is_garbage() {
+fn proxy_header_from_an_untrusted_peer_is_a_stream_error() {
     let fixture = Fixture::start(|config| {
         config.starttls.proxy_protocol.trusted = vec!["192.0.2.0/24".parse().unwrap()];
     });

@@ -151,7 +151,7 @@ impl TwoNodes {
 }
 
 #[test]
-fn stream_is_resumed_on_the_other_node_and_nothing_is_lost_or_doubled() {
+fn stream_resumes_on_another_node_without_loss_or_duplicates() {
     let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
     let (mut client, port, id) = managed_client(first);
@@ -191,7 +191,7 @@ fn stream_is_resumed_on_the_other_node_and_nothing_is_lost_or_doubled() {
 }
 
 #[test]
-fn connection_that_there_still_is_ends_with_conflict() {
+fn resuming_on_another_node_closes_the_old_connection_with_conflict() {
     let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
     let (mut old, port, id) = managed_client(first);
@@ -205,7 +205,7 @@ fn connection_that_there_still_is_ends_with_conflict() {
 }
 
 #[test]
-fn session_does_not_leave_before_all_is_settled_that_its_client_sent() {
+fn transfer_waits_for_in_flight_stanzas_to_settle() {
     let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
     let (mut client, port, id) = managed_client(first);
@@ -219,7 +219,10 @@ fn session_does_not_leave_before_all_is_settled_that_its_client_sent() {
         "<resume xmlns='urn:xmpp:sm:3' previd='{id}' h='0'/>"
     ));
     client.read_until("</stream:stream>");
-    assert!(pair.cluster.home.lock().port.is_some(), "not transferred yet");
+    assert!(
+        pair.cluster.home.lock().port.is_some(),
+        "not transferred yet"
+    );
     first.release_permits();
     let answer = other.read_until("/>");
     assert!(
@@ -229,7 +232,7 @@ fn session_does_not_leave_before_all_is_settled_that_its_client_sent() {
 }
 
 #[test]
-fn session_that_cannot_leave_goes_on_waiting() {
+fn session_stays_resumable_after_a_failed_transfer() {
     let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
     let (mut client, port, id) = managed_client(first);
@@ -261,7 +264,7 @@ fn stream_that_no_node_knows_is_not_resumed() {
 }
 
 #[test]
-fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
+fn stopping_node_transfers_its_sessions_without_closing_their_streams() {
     let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
     let (mut client, port, id) = managed_client(first);
@@ -288,7 +291,7 @@ fn node_that_stops_gives_its_sessions_away_and_leaves_their_streams_open() {
 }
 
 #[test]
-fn session_that_waits_outlives_the_shutdown_of_a_node_that_writes_it_down() {
+fn detached_session_survives_shutdown_when_the_node_saves_sessions() {
     let pair = TwoNodes::start();
     let [first, second] = &pair.nodes;
     let (client, port, id) = managed_client(first);
@@ -303,7 +306,7 @@ fn session_that_waits_outlives_the_shutdown_of_a_node_that_writes_it_down() {
 
 /// A client that moves between nodes while messages arrive.
 #[test]
-fn client_that_changes_nodes_again_and_again_gets_each_message_once_and_in_order() {
+fn repeated_transfers_deliver_each_message_once_and_in_order() {
     const MOVES: usize = 60;
     let pair = TwoNodes::start();
     let (mut client, port, id) = managed_client(&pair.nodes[0]);

@@ -63,7 +63,7 @@ pub(crate) fn ids(deliveries: &[Delivery]) -> Vec<&str> {
 }
 
 #[test]
-fn stanzas_count_when_they_are_settled_and_the_client_is_told_then_s4() {
+fn stanzas_are_acknowledged_only_once_settled_s4() {
     let fixture = Fixture::start(|_| {});
     let (mut client, _, _) = managed_client(&fixture);
     // A stanza usually settles quickly, so the ack waits for it.
@@ -110,7 +110,7 @@ fn stanzas_that_are_answered_with_an_error_count_in_both_directions_s4() {
 }
 
 #[test]
-fn rows_are_confirmed_by_the_client_and_not_by_the_socket_s4() {
+fn logged_messages_are_confirmed_by_acks_rather_than_socket_writes_s4() {
     let fixture = Fixture::start(|_| {});
     let (mut client, port, _) = managed_client(&fixture);
     port.deliver(vec![owed("1", 7), owed("2", 8)]).unwrap();
@@ -134,7 +134,7 @@ fn rows_are_confirmed_by_the_client_and_not_by_the_socket_s4() {
 }
 
 #[test]
-fn lost_connection_is_resumed_and_nothing_is_lost_or_doubled_s5() {
+fn stream_resumes_without_loss_or_duplicates_s5() {
     let fixture = Fixture::start(|_| {});
     let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1), message("2"), owed("3", 3)])
@@ -200,7 +200,7 @@ fn connection_that_is_replaced_ends_with_conflict_s5() {
 }
 
 #[test]
-fn resumption_waits_for_what_is_not_settled_s5() {
+fn resumption_waits_for_in_flight_stanzas_to_settle_s5() {
     let fixture = Fixture::start(|_| {});
     let (mut client, _, id) = managed_client(&fixture);
     fixture.hold_permits();
@@ -223,7 +223,7 @@ fn resumption_waits_for_what_is_not_settled_s5() {
 }
 
 #[test]
-fn home_learns_that_a_client_is_away_with_what_and_that_it_is_back_s5() {
+fn home_is_notified_of_detachment_pending_stanzas_and_resumption_s5() {
     let fixture = Fixture::start(|_| {});
     let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1), message("2"), owed("3", 3)])
@@ -257,7 +257,7 @@ fn home_learns_that_a_client_is_away_with_what_and_that_it_is_back_s5() {
 }
 
 #[test]
-fn session_that_is_resumed_by_a_connection_that_has_ended_waits_again_s5() {
+fn session_detaches_again_if_the_resuming_connection_has_closed_s5() {
     let fixture = Fixture::start(|config| {
         config.stream.negotiation_timeout_seconds = 10;
         config.stream.close_timeout_seconds = 1;
@@ -286,7 +286,7 @@ fn session_that_is_resumed_by_a_connection_that_has_ended_waits_again_s5() {
 }
 
 #[test]
-fn session_that_is_not_resumed_in_time_gives_back_what_is_not_acknowledged_s4() {
+fn expired_session_returns_its_unacknowledged_stanzas_s4() {
     let fixture = Fixture::start(|config| config.session.resume_timeout_seconds = 1);
     let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1), message("2"), message("3")])
@@ -334,7 +334,7 @@ fn stream_that_was_closed_is_not_resumed_s7() {
 }
 
 #[test]
-fn stream_of_somebody_else_is_as_if_there_were_none_s5() {
+fn resumption_id_of_another_account_looks_unknown_s5() {
     let fixture = Fixture::start(|_| {});
     let (_client, _, id) = managed_client(&fixture);
     let answers = [id.as_str(), "unknown"].map(|id| {
@@ -352,7 +352,7 @@ fn stream_of_somebody_else_is_as_if_there_were_none_s5() {
 }
 
 #[test]
-fn who_acknowledges_too_much_loses_the_stream_s6() {
+fn too_high_ack_count_closes_the_stream_s6() {
     let fixture = Fixture::start(|_| {});
     let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![message("1")]).unwrap();
@@ -370,7 +370,7 @@ fn who_acknowledges_too_much_loses_the_stream_s6() {
 }
 
 #[test]
-fn who_resumes_with_too_much_leaves_the_stream_as_it_was_s6() {
+fn too_high_count_in_resume_leaves_the_session_resumable_s6() {
     let fixture = Fixture::start(|_| {});
     let (client, _, id) = managed_client(&fixture);
     client.reset();
@@ -400,7 +400,7 @@ fn second_enable_ends_the_stream_s3() {
 }
 
 #[test]
-fn who_does_not_acknowledge_is_told_and_everything_goes_back() {
+fn too_many_unacknowledged_stanzas_close_the_stream_and_are_returned() {
     let fixture = Fixture::start(|config| config.session.max_unacknowledged_stanzas = 100);
     let (mut client, port, _) = managed_client(&fixture);
     for id in 0..=100 {
@@ -413,7 +413,7 @@ fn who_does_not_acknowledge_is_told_and_everything_goes_back() {
 }
 
 #[test]
-fn client_that_does_not_answer_has_lost_its_connection() {
+fn ack_timeout_detaches_the_session() {
     let fixture = Fixture::start(|config| config.session.acknowledge_timeout_seconds = 1);
     let (mut client, port, id) = managed_client(&fixture);
     port.deliver(vec![owed("1", 1)]).unwrap();
@@ -427,7 +427,7 @@ fn client_that_does_not_answer_has_lost_its_connection() {
 }
 
 #[test]
-fn phone_that_sleeps_has_lost_its_connection_sooner_xep_0352() {
+fn inactive_client_has_a_shorter_ack_timeout_xep_0352() {
     let fixture = Fixture::start(|config| {
         config.session.client_state.acknowledge_timeout_seconds = 1;
     });
@@ -441,7 +441,7 @@ fn phone_that_sleeps_has_lost_its_connection_sooner_xep_0352() {
 }
 
 #[test]
-fn client_is_told_what_has_arrived_before_its_stream_ends_s4() {
+fn server_sends_a_final_ack_before_closing_the_stream_s4() {
     let fixture = Fixture::start(|_| {});
     let (mut client, port, _) = managed_client(&fixture);
     client.send("<message id='1'><body>hi</body></message><r xmlns='urn:xmpp:sm:3'/>");
@@ -456,7 +456,7 @@ fn client_is_told_what_has_arrived_before_its_stream_ends_s4() {
 }
 
 #[test]
-fn session_without_a_connection_ends_when_more_waits_than_may() {
+fn detached_session_ends_when_its_queue_is_full() {
     let fixture = Fixture::start(|config| config.session.max_unacknowledged_stanzas = 100);
     let (client, port, id) = managed_client(&fixture);
     client.reset();
@@ -475,7 +475,7 @@ fn session_without_a_connection_ends_when_more_waits_than_may() {
 }
 
 #[test]
-fn only_so_many_sessions_wait_for_their_clients() {
+fn number_of_detached_sessions_is_limited() {
     let fixture = Fixture::start(|config| config.session.max_detached = 1);
     let (first, _, _) = managed_client(&fixture);
     first.reset();
@@ -491,7 +491,7 @@ fn only_so_many_sessions_wait_for_their_clients() {
 }
 
 #[test]
-fn session_without_a_connection_ends_when_its_resource_is_taken_or_the_node_stops() {
+fn detached_session_ends_on_resource_conflict_or_shutdown() {
     let fixture = Fixture::start(|_| {});
     for reason in [Close::Conflict, Close::SystemShutdown] {
         let (client, port, _) = managed_client(&fixture);
@@ -530,7 +530,7 @@ fn chat_state(id: &str) -> Delivery {
 }
 
 #[test]
-fn inactive_client_gets_what_waits_when_it_is_active_again_and_counts_it_then_xep0352_s4_2() {
+fn buffered_stanzas_are_sent_and_counted_when_the_client_becomes_active_xep0352_s4_2() {
     let fixture = Fixture::start(|_| {});
     let (mut client, port, _) = managed_client(&fixture);
     client.send("<inactive xmlns='urn:xmpp:csi:0'/><message id='x'><body>hi</body></message>");

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_several_networks_announces_the_one_that_its_name_is_in() {
+    fn a_multihomed_host_announces_the_address_of_its_hostname() {
         let local = ["192.0.2.7", "10.0.0.7", "169.254.1.1"];
         assert_eq!(
             selected("0.0.0.0:7280", &local, "10.0.0.7:7280"),
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn an_announcement_is_bounded_and_may_have_unknown_words() {
+    fn an_announcement_is_bounded_and_ignores_unknown_fields() {
         assert_eq!(sockets("zone=a 10.0.0.7:7280").len(), 1);
         assert_eq!(sockets(&"10.0.0.7:7280 ".repeat(100)).len(), MAX_SOCKETS);
     }

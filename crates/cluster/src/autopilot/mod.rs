@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_moved_is_reached_where_it_is() {
+    fn a_changed_member_address_is_updated_in_the_group() {
         let moved = BTreeMap::from([(5, Address("elsewhere:1".to_owned()))]);
         let mut members = nodes(&[1]);
         members.extend(moved.clone());

@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_move_from_members_that_are_away_to_those_that_serve() {
+    fn votes_move_from_unavailable_to_serving_members() {
         let replaced = choose(&[1, 2, 3], &[Serving, Unavailable, Serving, Serving]);
         assert_eq!(replaced, Some(vec![1, 3, 4]));
         let scaled_down = [Serving, Serving, Serving, Unavailable, Unavailable];
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_leave_in_order_do_not_take_the_quorum_with_them() {
+    fn graceful_departures_preserve_the_quorum() {
         assert_eq!(choose(&[1], &[Unavailable, Serving]), Some(vec![2]));
         assert_eq!(
             choose(&[1, 2, 3], &[Unavailable, Unavailable, Serving]),

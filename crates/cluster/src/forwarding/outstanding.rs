@@ -231,7 +231,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn recipients_of_a_fan_out_come_back_one_by_one_in_any_order(
+        fn fan_out_recipients_can_be_taken_back_singly_in_any_order(
             order in Just((0..6_u32).collect::<Vec<_>>()).prop_shuffle(),
         ) {
             let jid = |item: u32| Jid::parse(&format!("user{item}@example.com")).unwrap();

@@ -61,7 +61,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn numbers_are_done_in_any_order(order in Just((1..40_u64).collect::<Vec<_>>()).prop_shuffle()) {
+        fn completed_ranges_merge_in_any_order(order in Just((1..40_u64).collect::<Vec<_>>()).prop_shuffle()) {
             let mut done = CompletedRanges::default();
             let mut reported = Vec::new();
             for (at, number) in order.iter().enumerate() {

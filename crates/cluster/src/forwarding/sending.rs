@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_age_of_a_queue_is_that_of_its_first_letter() {
+    fn the_age_of_a_queue_is_that_of_its_oldest_message() {
         let mut marks = AgeSamples::default();
         let start = Instant::now();
         let mut look = |second, first, last| {

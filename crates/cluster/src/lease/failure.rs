@@ -187,9 +187,13 @@ mod tests {
     }
 
     #[test]
-    fn of_two_that_do_not_reach_each_other_the_one_goes_that_fewer_reach() {
+    fn of_two_partitioned_nodes_the_less_reachable_is_evicted() {
         assert_eq!(evicted(&[(1, &[]), (2, &[]), (3, &[])]), None);
-        assert_eq!(evicted(&[(1, &[]), (2, &[3]), (3, &[2])]), Some(3), "the newer");
+        assert_eq!(
+            evicted(&[(1, &[]), (2, &[3]), (3, &[2])]),
+            Some(3),
+            "the newer"
+        );
         assert_eq!(
             evicted(&[(1, &[]), (2, &[3, 4]), (3, &[2]), (4, &[2])]),
             Some(2)
@@ -197,13 +201,13 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_stays_and_whoever_does_not_reach_it_goes() {
+    fn a_node_partitioned_from_the_leader_is_evicted() {
         assert_eq!(evicted(&[(1, &[3]), (2, &[])]), Some(3));
         assert_eq!(evicted(&[(1, &[]), (2, &[1])]), Some(2));
     }
 
     #[test]
-    fn who_is_silent_for_all_is_no_matter_of_opinion() {
+    fn a_node_that_sends_no_report_is_not_evicted_as_partitioned() {
         assert_eq!(evicted(&[(1, &[]), (2, &[3])]), None);
         assert_eq!(evicted(&[(1, &[3]), (2, &[3])]), None);
         assert_eq!(evicted(&[(1, &[3])]), None);

@@ -244,20 +244,16 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_begins_when_the_last_of_a_majority_was_asked() {
+    fn a_lease_starts_at_the_oldest_request_of_its_quorum() {
         let voters = [BTreeSet::from([1, 2, 3])];
         let since = |times: &[_]| majority(&voters, &granted(times)).map(|at| at.as_secs());
         assert_eq!(since(&[(1, 50), (2, 40), (3, 10)]), Some(40));
-        assert_eq!(
-            since(&[(1, 50), (9, 50)]),
-            None,
-            "non-voters do not count"
-        );
+        assert_eq!(since(&[(1, 50), (9, 50)]), None, "non-voters do not count");
         assert_eq!(since(&[(1, 50), (3, 10)]), Some(10));
     }
 
     #[test]
-    fn while_the_group_changes_a_majority_of_both_is_needed() {
+    fn a_joint_configuration_needs_a_majority_of_both_voter_sets() {
         let voters = [BTreeSet::from([1]), BTreeSet::from([1, 2, 3])];
         assert_eq!(majority(&voters, &granted(&[(1, 50)])), None);
         let both = majority(&voters, &granted(&[(1, 50), (2, 20)]));
@@ -265,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_unreachable_when_it_has_not_answered_for_long_whatever_its_node_did_before() {
+    fn unreachability_is_tracked_per_run_not_per_node() {
         let (at, run) = (Duration::from_secs, RunId);
         let mut answers = RenewalReplies::default();
         answers.note((2, run(5)), at(10), Reply::NoVote);

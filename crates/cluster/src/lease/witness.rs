@@ -166,14 +166,14 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_run_is_gone_when_its_lease_has_long_run_out() {
+    fn a_silent_run_is_dead_well_after_its_lease_expires() {
         assert!(!witness(24).is_gone(RUN, false, at(24)));
         assert!(witness(25).is_gone(RUN, false, at(25)));
         assert!(DEAD_AFTER > LEASE_DURATION);
     }
 
     #[test]
-    fn a_run_that_has_just_begun_has_time_to_ask() {
+    fn a_new_run_has_time_to_request_a_lease() {
         let new = RunId(8);
         let mut witness = witness(100);
         assert!(!witness.is_suspect(new, at(100)), "the run is unknown");
@@ -185,13 +185,16 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_gone_soon_where_nothing_listens_any_more() {
-        assert!(!witness(11).is_gone(RUN, true, at(11)), "it has just renewed");
+    fn a_run_is_dead_sooner_if_its_port_refuses_connections() {
+        assert!(
+            !witness(11).is_gone(RUN, true, at(11)),
+            "it has just renewed"
+        );
         assert!(witness(12).is_gone(RUN, true, at(12)));
     }
 
     #[test]
-    fn whoever_is_given_up_is_answered_no_more_and_gone_when_its_lease_has_run_out() {
+    fn an_evicted_run_gets_no_renewal_and_is_dead_after_its_lease() {
         let given_up = |until| {
             let mut witness = witness(until);
             witness.give_up(RUN);
@@ -204,11 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_counts_from_its_start_and_from_when_it_stood_still() {
+    fn a_voter_counts_silence_from_its_own_start_or_last_pause() {
         let mut witness = witness(9);
         witness.see([RUN].into_iter(), at(0));
         assert!(!witness.is_gone(RUN, false, at(9)));
-        assert!(!witness.is_gone(RUN, false, at(100)), "the voter was paused");
+        assert!(
+            !witness.is_gone(RUN, false, at(100)),
+            "the voter was paused"
+        );
         for second in 101..115 {
             assert!(!witness.is_gone(RUN, false, at(second)));
         }

@@ -219,7 +219,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_can_be_read_while_the_next_ones_take_its_place() {
+    fn the_newest_snapshot_is_readable_while_it_is_replaced() {
         let directory = tempfile::tempdir().unwrap();
         let write_one = |number: u64| {
             let header = SnapshotHeader {

@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn sessions_are_kept_as_far_as_there_is_room_and_not_for_ever() {
+    async fn incoming_sessions_are_bounded_in_size_and_expire() {
         let arriving = IncomingSessions::default();
         let juliet = BareJid::parse("juliet@capulet.example").unwrap();
         let large = Bytes::from(vec![0; MAX_BYTES]);

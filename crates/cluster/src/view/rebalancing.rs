@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn new_nodes_get_what_is_too_much_elsewhere() {
+    fn excess_sessions_go_to_underloaded_nodes() {
         assert_eq!(shares(30, &[0, 0]), [10, 10]);
         assert_eq!(shares(300, &[300, 0]), [0, 100]);
         assert_eq!(shares(400, &[100, 100]), [100, 100]);
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_little_more_than_the_others_keeps_it() {
+    fn a_small_imbalance_moves_no_sessions() {
         assert_eq!(shares(110, &[100, 90]), [0; 0]);
         assert_eq!(shares(0, &[100]), [0; 0]);
         assert_eq!(shares(7, &[]), [0; 0], "there is no other node");

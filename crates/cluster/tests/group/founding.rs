@@ -9,11 +9,16 @@ use rookery_storage::ClaimStore;
 use rookery_storage::memory::MemoryStore;
 use tempfile::TempDir;
 
-use crate::running::{NodeBuilder, GroupNode, new, start, wait_for_voters};
+use crate::running::{GroupNode, NodeBuilder, new, start, wait_for_voters};
 
 /// Starts nodes concurrently. They share one store, list each other as peers, and may all bootstrap a cluster.
 async fn together(directories: Vec<TempDir>, store: &Arc<MemoryStore>) -> Vec<GroupNode> {
-    let plans = join_all(directories.into_iter().map(|one| NodeBuilder::new(one, &[]))).await;
+    let plans = join_all(
+        directories
+            .into_iter()
+            .map(|one| NodeBuilder::new(one, &[])),
+    )
+    .await;
     let addresses: Vec<String> = plans
         .iter()
         .map(|plan| plan.settings.address.clone())
@@ -34,7 +39,7 @@ fn directories(count: usize) -> Vec<TempDir> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_start_together_found_one_cluster() {
+async fn nodes_that_start_together_bootstrap_one_cluster() {
     let store = Arc::new(MemoryStore::new());
     let nodes = together(directories(3), &store).await;
     wait_for_voters(&nodes.iter().collect::<Vec<_>>()).await;
@@ -68,7 +73,7 @@ async fn nodes_that_start_together_found_one_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_that_is_lost_for_good_is_replaced_only_when_somebody_says_so() {
+async fn a_lost_cluster_is_replaced_only_when_configured() {
     let store = Arc::new(MemoryStore::new());
     store.claim("cluster", "verona").await.unwrap();
     let disk = tempfile::tempdir().unwrap();
@@ -118,7 +123,7 @@ async fn a_cluster_is_not_replaced_while_one_of_its_nodes_runs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_of_another_store_or_of_another_cluster_are_refused_with_words_that_help() {
+async fn a_node_of_another_store_or_cluster_gets_a_helpful_error() {
     let first = new(&[]).await;
     let mut plan = NodeBuilder::new(tempfile::tempdir().unwrap(), &[&first.address]).await;
     plan.settings
@@ -152,7 +157,7 @@ async fn nodes_of_another_store_or_of_another_cluster_are_refused_with_words_tha
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_its_disk_takes_the_place_of_who_it_was() {
+async fn a_node_that_lost_its_disk_replaces_its_former_member() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let third = new(&[&first.address]).await;

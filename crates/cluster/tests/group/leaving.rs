@@ -12,7 +12,7 @@ async fn leave(running: GroupNode) -> tempfile::TempDir {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_shrinks_to_one_node_whoever_leads() {
+async fn a_cluster_shrinks_to_one_node_even_if_the_leader_leaves() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let third = new(&[&first.address]).await;
@@ -33,7 +33,7 @@ async fn a_cluster_shrinks_to_one_node_whoever_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_of_two_goes_on_when_the_other_ends_in_order() {
+async fn one_of_two_nodes_continues_after_the_other_stops_gracefully() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     wait_for_voters(&[&first]).await;
@@ -48,7 +48,7 @@ async fn one_of_two_goes_on_when_the_other_ends_in_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_removed_while_it_was_away_is_a_new_member() {
+async fn a_node_removed_while_offline_rejoins_as_a_new_member() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let former = second.node.id();

@@ -9,10 +9,10 @@
 mod founding;
 mod leaving;
 mod metrics;
+mod mutual_tls;
 mod running;
 mod shared_address;
 mod slow_links;
-mod mutual_tls;
 mod unreachable;
 
 use std::time::Duration;
@@ -26,7 +26,7 @@ use tempfile::TempDir;
 use running::{GroupNode, bind, has, new, start, wait_for_voters};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
+async fn three_nodes_share_a_table_and_survive_a_leader_crash() {
     let first = new(&[]).await;
     assert_eq!(first.node.id(), MemberId(1));
     let second = new(&[&first.address]).await;
@@ -80,10 +80,14 @@ async fn three_nodes_share_a_table_and_go_on_when_the_leader_dies() {
 
 /// A learner never starts an election, so it keeps its last known leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_only_listens_is_led_as_long_as_the_leader_speaks() {
+async fn a_learner_has_a_leader_only_while_heartbeats_arrive() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
-    assert_eq!(second.node.voters(), [first.node.id()], "two nodes, one voter");
+    assert_eq!(
+        second.node.voters(),
+        [first.node.id()],
+        "two nodes, one voter"
+    );
     assert!(second.node.is_led());
     let directory = first.stop().await;
     let is_led = async |led: bool| {
@@ -123,7 +127,7 @@ async fn have_lead(asked: &GroupNode, id: MemberId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_to_lead_does_while_others_go_on_changing_the_table() {
+async fn leadership_transfer_works_during_table_changes() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let third = new(&[&first.address]).await;
@@ -158,7 +162,7 @@ async fn who_is_to_lead_does_while_others_go_on_changing_the_table() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_starts_again_is_the_same_member_with_a_new_run() {
+async fn a_restarted_node_is_the_same_member_with_a_new_run() {
     let first = new(&[]).await;
     first.bind("juliet@example.com", 1).await;
     let directory = first.stop().await;
@@ -190,7 +194,7 @@ async fn a_former_leader_that_restarts_at_another_address_is_reached_by_every_no
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_lost_its_log_does_not_go_on_under_its_name() {
+async fn a_node_that_lost_its_log_cannot_reuse_its_identity() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let directory = second.stop().await;
@@ -223,7 +227,7 @@ async fn a_node_does_not_join_two_clusters_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_late_gets_the_table_as_a_snapshot() {
+async fn a_late_joiner_gets_the_table_as_a_snapshot() {
     let first = new(&[]).await;
     for session in 0..200 {
         first
@@ -252,7 +256,7 @@ async fn who_comes_late_gets_the_table_as_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_comes_before_there_is_a_snapshot_gets_the_entries() {
+async fn a_node_that_joins_before_any_snapshot_gets_log_entries() {
     let first = new(&[]).await;
     first.bind("juliet@example.com", 1).await;
     let second = new(&[&first.address]).await;
@@ -264,7 +268,7 @@ async fn who_comes_before_there_is_a_snapshot_gets_the_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_whose_snapshot_is_lost_does_not_go_on_without_what_it_had() {
+async fn a_node_that_lost_its_snapshot_refuses_to_start() {
     let first = new(&[]).await;
     first.fill_table().await;
     let directory = first.stop().await;
@@ -274,7 +278,7 @@ async fn a_node_whose_snapshot_is_lost_does_not_go_on_without_what_it_had() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_of_one_run_are_made_in_their_order() {
+async fn changes_of_one_run_are_applied_in_order() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let mut waiting = Vec::new();

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rookery_routing::{Command, RunId};
 
-use crate::running::{NodeBuilder, GroupNode, new};
+use crate::running::{GroupNode, NodeBuilder, new};
 
 /// Waits until a metric reaches a value. Metrics are sampled once a second.
 async fn until(running: &GroupNode, series: &str, least: f64) {
@@ -18,7 +18,7 @@ async fn until(running: &GroupNode, series: &str, least: f64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_says_who_is_silent_and_others_that_nobody_leads() {
+async fn metrics_show_silent_followers_and_a_missing_leader() {
     // No other node can be elected.
     let mut founder = NodeBuilder::new(tempfile::tempdir().unwrap(), &[]).await;
     founder.settings.max_voters = 1;

@@ -7,7 +7,7 @@ use rookery_routing::Outcome;
 use rookery_testkit::Authority;
 use rookery_tls::{NodeConfig, NodeTls};
 
-use crate::running::{NodeBuilder, GroupNode};
+use crate::running::{GroupNode, NodeBuilder};
 
 const CLUSTER: &str = "verona.example";
 
@@ -36,7 +36,7 @@ async fn start(authority: Option<&Authority>, peers: &[&str]) -> Result<GroupNod
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_certificates_of_one_authority_are_a_cluster_and_others_are_told_why_not() {
+async fn only_nodes_with_certificates_of_the_same_authority_can_join() {
     let (ours, theirs) = (
         Authority::new("ours").unwrap(),
         Authority::new("theirs").unwrap(),

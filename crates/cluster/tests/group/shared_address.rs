@@ -33,7 +33,7 @@ async fn proxy(front: TcpListener, behind: Arc<Mutex<String>>) {
 ///
 /// Here the old member still runs. The new one serves only if it gets its lease before the old one first calls it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_goes_on_is_not_removed_for_a_newer_one_at_its_address() {
+async fn a_live_member_is_not_replaced_by_a_new_one_at_its_address() {
     let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = front.local_addr().unwrap().to_string();
     let behind = Arc::new(Mutex::new(String::new()));

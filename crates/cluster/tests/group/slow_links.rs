@@ -14,7 +14,7 @@ use rookery_routing::{Answer, Change, Command, OnConflict, Outcome, SessionName,
 use rookery_stanza::{BareJid, Jid};
 use tokio::time::Instant;
 
-use crate::running::{NodeBuilder, GroupNode, new, wait_for_voters};
+use crate::running::{GroupNode, NodeBuilder, new, wait_for_voters};
 
 /// Bandwidth of each connection, in bytes per second.
 const BYTES_PER_SECOND: u32 = 10_000;
@@ -69,7 +69,7 @@ async fn plan(peer: &GroupNode) -> NodeBuilder {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_hears_its_leader_while_the_table_or_letters_come_by_a_slow_wire() {
+async fn heartbeats_arrive_during_large_transfers_over_a_slow_link() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     let third = new(&[&first.address]).await;
@@ -85,7 +85,10 @@ async fn a_voter_hears_its_leader_while_the_table_or_letters_come_by_a_slow_wire
     let begin = Instant::now();
     let third = plan.start().await.unwrap();
     assert_eq!(elections(), before);
-    assert!(begin.elapsed() > ELECTION_TIMEOUT, "the table is too small for this test");
+    assert!(
+        begin.elapsed() > ELECTION_TIMEOUT,
+        "the table is too small for this test"
+    );
 
     let (from, _to) = (forwarder(&first), forwarder(&third));
     let begin = Instant::now();
@@ -101,14 +104,17 @@ async fn a_voter_hears_its_leader_while_the_table_or_letters_come_by_a_slow_wire
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     assert_eq!(elections(), before);
-    assert!(begin.elapsed() > ELECTION_TIMEOUT, "the message is too small for this test");
+    assert!(
+        begin.elapsed() > ELECTION_TIMEOUT,
+        "the message is too small for this test"
+    );
     for running in [first, second, third] {
         running.stop().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_lacks_the_table_does_not_vote_and_holds_up_nobody() {
+async fn a_node_without_the_snapshot_neither_votes_nor_blocks_commits() {
     let first = new(&[]).await;
     let second = new(&[&first.address]).await;
     first.fill_table().await;

@@ -8,7 +8,7 @@ use rookery_routing::{Command, Outcome, RunId, Table};
 use rookery_testkit::Wire;
 use tokio::time::timeout;
 
-use crate::running::{NodeBuilder, GroupNode, new, wait_for_voters};
+use crate::running::{GroupNode, NodeBuilder, new, wait_for_voters};
 
 /// A node that joins `peer`, and whose advertised address is silent until its wire is unblocked.
 async fn unreachable(peer: &GroupNode) -> (NodeBuilder, Wire) {
@@ -82,7 +82,7 @@ async fn a_run_that_was_reported_as_unreachable_is_replaced_before_it_serves() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_is_never_reached_fails_to_start_and_says_why() {
+async fn an_unreachable_node_fails_to_start_with_a_join_timeout() {
     let first = new(&[]).await;
     let (mut plan, wire) = unreachable(&first).await;
     plan.settings.join_timeout = Duration::from_secs(1);

@@ -120,7 +120,7 @@ fn header_is_answered_with_the_name_of_the_component_and_an_id_by_s3() {
 }
 
 #[test]
-fn unknown_component_gets_header_error_and_end_by_s3() {
+fn unknown_component_gets_a_header_and_host_unknown_by_s3() {
     for to in [
         "to='other.lit'",
         "to='a@plays.shakespeare.lit'",
@@ -144,20 +144,14 @@ fn other_namespaces_are_invalid_by_s3() {
     for other in ["jabber:client", "jabber:component:connect", ""] {
         let header = HEADER.replace("jabber:component:accept", other);
         let output = Peer::new().send(&header);
-        assert_eq!(
-            output.condition(),
-            Some(StreamCondition::InvalidNamespace)
-        );
+        assert_eq!(output.condition(), Some(StreamCondition::InvalidNamespace));
     }
     let output = Peer::new().send(&HEADER.replace("http://etherx.jabber.org/streams", "x"));
-    assert_eq!(
-        output.condition(),
-        Some(StreamCondition::InvalidNamespace)
-    );
+    assert_eq!(output.condition(), Some(StreamCondition::InvalidNamespace));
 }
 
 #[test]
-fn wrong_proof_is_not_authorized_by_s3() {
+fn wrong_handshake_is_not_authorized_by_s3() {
     for wrong in [
         "<handshake>AAEE83C26AEEAFCBABEABFCBCD50DF997E0A2A1E</handshake>",
         "<handshake>aaee83c26aeeafcbabeabfcbcd50df997e0a2a1f</handshake>",
@@ -176,7 +170,7 @@ fn wrong_proof_is_not_authorized_by_s3() {
 }
 
 #[test]
-fn stanzas_become_those_of_clients_without_being_rewritten() {
+fn stanzas_move_to_the_client_namespace_with_the_payload_unchanged() {
     let mut peer = Peer::open();
     let output = peer.send(
         "<message from='romeo@plays.shakespeare.lit/orchard' to='juliet@capulet.lit' type='chat'>\
@@ -190,7 +184,7 @@ fn stanzas_become_those_of_clients_without_being_rewritten() {
 }
 
 #[test]
-fn stanzas_that_name_their_namespace_mean_the_same() {
+fn explicit_component_and_client_namespaces_are_equivalent() {
     let mut peer = Peer::open();
     for stanza in [
         "<message xmlns='jabber:component:accept' from='plays.shakespeare.lit' to='a@b'><body>1</body></message>",
@@ -218,7 +212,7 @@ fn prefixes_of_the_header_are_declared_where_they_are_used() {
 }
 
 #[test]
-fn sender_is_of_the_domain_of_the_component_by_s3() {
+fn from_must_be_in_the_component_domain_by_s3() {
     for (from, condition) in [
         ("from='romeo@montague.lit'", StreamCondition::InvalidFrom),
         (
@@ -240,7 +234,7 @@ fn sender_is_of_the_domain_of_the_component_by_s3() {
 
 /// User names from other networks, which gateways may put into JIDs unescaped.
 #[test]
-fn no_name_of_another_network_ends_the_stream_s3() {
+fn malformed_gateway_jid_does_not_close_the_stream_s3() {
     let mut peer = Peer::open();
     for from in [
         "room@plays.shakespeare.lit/nick\u{2028}name",
@@ -280,7 +274,7 @@ fn no_name_of_another_network_ends_the_stream_s3() {
 }
 
 #[test]
-fn recipient_is_there_by_s3() {
+fn to_attribute_is_required_by_s3() {
     let output = Peer::open().send("<message from='plays.shakespeare.lit'/>");
     assert_eq!(
         output.condition(),
@@ -289,7 +283,7 @@ fn recipient_is_there_by_s3() {
 }
 
 #[test]
-fn faulty_stanza_is_answered_and_the_stream_goes_on() {
+fn invalid_stanza_gets_an_error_and_the_stream_stays_open() {
     let mut peer = Peer::open();
     let output = peer.send("<iq from='plays.shakespeare.lit' to='a@b' type='what' id='1'/>");
     assert_eq!(output.faults.len(), 1);
@@ -317,7 +311,7 @@ fn other_elements_are_unsupported_by_rfc6120_s4_9_3_24() {
 }
 
 #[test]
-fn both_sides_end_a_stream_by_rfc6120_s4_4() {
+fn closing_handshake_completes_before_disconnecting_by_rfc6120_s4_4() {
     let output = Peer::open().send("</stream:stream>");
     assert_eq!(output.ending, Some(CloseReason::ByPeer));
     assert_eq!(output.sent, "</stream:stream>");
@@ -333,7 +327,7 @@ fn both_sides_end_a_stream_by_rfc6120_s4_4() {
 }
 
 #[test]
-fn whoever_proves_nothing_has_little_time_and_few_bytes_by_rfc6120_s13_12() {
+fn unauthenticated_peer_has_time_and_size_limits_by_rfc6120_s13_12() {
     let mut peer = Peer::new();
     peer.send(HEADER);
     assert_eq!(peer.wait(29).condition(), None);
@@ -356,7 +350,7 @@ fn whoever_proves_nothing_has_little_time_and_few_bytes_by_rfc6120_s13_12() {
 }
 
 #[test]
-fn silence_is_probed_with_a_space_by_rfc6120_s4_6_1() {
+fn idle_stream_gets_a_white_space_keepalive_by_rfc6120_s4_6_1() {
     let mut peer = Peer::open();
     assert_eq!(peer.wait(299).sent, "");
     assert_eq!(peer.wait(1).sent, " ");
@@ -364,7 +358,7 @@ fn silence_is_probed_with_a_space_by_rfc6120_s4_6_1() {
 }
 
 #[test]
-fn many_stanzas_at_once_are_taken_in_turns() {
+fn burst_of_stanzas_is_processed_in_batches() {
     let mut peer = Peer::open();
     let presence = "<presence from='plays.shakespeare.lit' to='a@b'/>";
     let mut taken = peer.send(&presence.repeat(200)).stanzas.len();
@@ -376,14 +370,11 @@ fn many_stanzas_at_once_are_taken_in_turns() {
 }
 
 #[test]
-fn xml_that_is_refused_has_its_condition_by_rfc6120_s11() {
+fn rejected_xml_gets_the_matching_stream_error_by_rfc6120_s11() {
     let output = Peer::open().send("<!-- -->");
     assert_eq!(output.condition(), Some(StreamCondition::RestrictedXml));
     let output = Peer::new().send("<a><b></a>");
-    assert_eq!(
-        output.condition(),
-        Some(StreamCondition::InvalidNamespace)
-    );
+    assert_eq!(output.condition(), Some(StreamCondition::InvalidNamespace));
 }
 
 /// Generates input from valid and invalid fragments of a component stream.
@@ -429,7 +420,7 @@ fn feed_in_chunks(mut peer: Peer, bytes: &[u8], part: usize) -> (Vec<String>, St
 
 proptest! {
     #[test]
-    fn what_a_component_says_means_the_same_however_it_is_cut(bytes in pieces(), part in 1_usize..40) {
+    fn effects_do_not_depend_on_how_the_input_is_split(bytes in pieces(), part in 1_usize..40) {
         let whole = feed_in_chunks(Peer::open(), &bytes, bytes.len());
         prop_assert_eq!(&whole, &feed_in_chunks(Peer::open(), &bytes, part));
         for stanza in &whole.0 {
@@ -441,7 +432,7 @@ proptest! {
     }
 
     #[test]
-    fn nobody_becomes_a_component_without_the_proof(bytes in pieces(), part in 1_usize..40) {
+    fn no_input_authenticates_without_a_valid_handshake(bytes in pieces(), part in 1_usize..40) {
         let mut peer = Peer::new();
         peer.send(HEADER);
         for peer in [Peer::new(), peer] {

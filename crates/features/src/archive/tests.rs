@@ -83,7 +83,7 @@ fn ids(results: &[Stanza]) -> Vec<String> {
 }
 
 #[test]
-fn a_page_comes_as_messages_and_then_the_end_of_it_s4_2_s4_3() {
+fn a_page_is_sent_as_result_messages_followed_by_fin_s4_2_s4_3() {
     let fixture = fixture();
     let all = fill(&fixture, 5);
     let page = "<set xmlns='http://jabber.org/protocol/rsm'><max>2</max><before/></set>";
@@ -109,7 +109,7 @@ fn a_page_comes_as_messages_and_then_the_end_of_it_s4_2_s4_3() {
 }
 
 #[test]
-fn nobody_learns_from_the_answer_who_has_an_archive_s8_1() {
+fn other_users_are_forbidden_to_query_or_set_preferences_s8_1() {
     let fixture = fixture();
     fill(&fixture, 1);
     for payload in [
@@ -126,7 +126,7 @@ fn nobody_learns_from_the_answer_who_has_an_archive_s8_1() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused_with_the_condition_of_the_standard() {
+fn invalid_queries_get_the_standard_error_conditions() {
     let fixture = fixture();
     fill(&fixture, 1);
     let form = |field: &str| {
@@ -145,22 +145,15 @@ fn what_makes_no_sense_is_refused_with_the_condition_of_the_standard() {
         (form("start"), Condition::BadRequest),
         (query(after), Condition::ItemNotFound),
     ] {
-        assert_eq!(
-            condition(fixture.set_on_own(&asked)),
-            expected,
-            "{asked}"
-        );
+        assert_eq!(condition(fixture.set_on_own(&asked)), expected, "{asked}");
     }
     let set = "<metadata xmlns='urn:xmpp:mam:2'/>";
-    assert_eq!(
-        condition(fixture.set_on_own(set)),
-        Condition::BadRequest
-    );
+    assert_eq!(condition(fixture.set_on_own(set)), Condition::BadRequest);
     assert!(fixture.results().is_empty());
 }
 
 #[test]
-fn a_log_that_fails_is_told_to_whoever_asks() {
+fn a_log_failure_is_a_resource_constraint() {
     let fixture = fixture();
     fixture
         .log
@@ -177,7 +170,7 @@ fn a_log_that_fails_is_told_to_whoever_asks() {
 }
 
 #[test]
-fn form_and_metadata_are_told_s4_1_5_s5() {
+fn query_form_and_metadata_are_returned_s4_1_5_s5() {
     let fixture = fixture();
     let form = element(fixture.get_on_own("<query xmlns='urn:xmpp:mam:2'/>"));
     assert!(form.child("x", ns::DATA_FORMS).is_some());
@@ -193,7 +186,7 @@ fn form_and_metadata_are_told_s4_1_5_s5() {
 }
 
 #[test]
-fn accounts_announce_it_where_messages_are_archived_s7() {
+fn accounts_announce_mam_only_if_the_host_archives_s7() {
     for feature in [
         "urn:xmpp:mam:2",
         "urn:xmpp:mam:2#extended",
@@ -221,7 +214,7 @@ fn preferences(fixture: &TestHost) -> Preferences {
 }
 
 #[test]
-fn preferences_are_told_kept_and_followed_xep0441_s2_1() {
+fn preferences_are_returned_stored_and_applied_xep0441_s2_1() {
     let fixture = fixture();
     assert_eq!(preferences(&fixture), Preferences::new(Policy::Always));
     assert!(fixture.archives("romeo@montague.lit/orchard"));
@@ -247,7 +240,7 @@ fn preferences_are_told_kept_and_followed_xep0441_s2_1() {
 }
 
 #[test]
-fn with_roster_only_contacts_are_archived_xep0441_s2_1_1() {
+fn the_roster_policy_archives_only_contacts_xep0441_s2_1_1() {
     let fixture = fixture();
     fixture
         .set_on_own("<prefs xmlns='urn:xmpp:mam:2' default='roster'/>")
@@ -270,7 +263,7 @@ fn with_roster_only_contacts_are_archived_xep0441_s2_1_1() {
 }
 
 #[test]
-fn preferences_that_make_no_sense_or_are_too_many_are_refused_xep0441_s2_1() {
+fn malformed_or_oversized_preferences_are_refused_xep0441_s2_1() {
     let fixture = fixture();
     let jids = "<jid>romeo@montague.lit</jid>".repeat(201);
     for (list, expected) in [
@@ -295,7 +288,7 @@ fn trimmer(config: &Config, log: &Arc<MemoryLog>, metrics: &Registry) -> Trimmer
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_is_too_old_or_too_much_leaves_and_what_is_owed_stays_s3_2() {
+async fn retention_trims_old_and_excess_messages_but_not_owed_ones_s3_2() {
     let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
     let config = Config {
         max_age_days: 30,
@@ -355,7 +348,7 @@ async fn a_clock_that_is_a_year_ahead_does_not_empty_an_archive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_host_keeps_messages_for_as_long_as_it_says_s3_2() {
+async fn each_host_has_its_own_retention_period_s3_2() {
     let log = Arc::new(MemoryLog::new());
     let now = Clock::system().unix_millis();
     append(&log, 1, now - 8 * DAY, Purpose::Archive);
@@ -380,7 +373,7 @@ async fn each_host_keeps_messages_for_as_long_as_it_says_s3_2() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_message_that_nobody_came_for_is_counted_as_lost() {
+async fn an_expired_offline_message_is_counted_as_lost() {
     let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
     let now = Clock::system().unix_millis();
     append(&log, 1, now - 8 * DAY, Purpose::Delivery(Vec::new()));
@@ -402,7 +395,7 @@ async fn a_message_that_nobody_came_for_is_counted_as_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_leaves_where_everything_is_kept_for_ever() {
+async fn unlimited_retention_trims_nothing() {
     let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
     append(&log, 1, 0, Purpose::Both(Vec::new()));
     let config = Config {
@@ -421,7 +414,7 @@ async fn nothing_leaves_where_everything_is_kept_for_ever() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_round_that_fails_is_counted_and_tried_again() {
+async fn a_failed_trim_round_is_counted_and_retried() {
     let (log, metrics) = (Arc::new(MemoryLog::new()), Registry::new());
     log.fail(Some(StoreError::Unavailable("the test says so".into())));
     let trimmer = trimmer(&Config::default(), &log, &metrics);
@@ -438,7 +431,7 @@ async fn a_round_that_fails_is_counted_and_tried_again() {
 }
 
 #[test]
-fn settings_that_make_no_sense_are_refused_by_their_names() {
+fn an_invalid_setting_is_reported_with_its_key() {
     let config = Config {
         page: 300,
         ..Config::default()

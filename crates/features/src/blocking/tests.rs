@@ -83,7 +83,7 @@ fn outbound(fixture: &TestHost, to: &str, stanza: &str) -> Verdict {
 const CHAT: &str = "<message type='chat'><body>hi</body></message>";
 
 #[test]
-fn host_announces_it_by_s3_1() {
+fn host_announces_blocking_by_s3_1() {
     assert!(TestHost::new().host_announces("urn:xmpp:blocking"));
 }
 
@@ -103,7 +103,7 @@ fn list_has_an_item_for_each_blocked_address_by_s3_2() {
 }
 
 #[test]
-fn whoever_asked_for_the_list_follows_it_by_s3_3() {
+fn requesting_the_list_subscribes_to_its_pushes_by_s3_3() {
     let fixture = TestHost::new();
     fixture.account_reply(LIST, Relation::Own);
     assert!(matches!(&fixture.orders()[..], [Order::Follow(NAMESPACE)]));
@@ -116,7 +116,10 @@ fn block_is_pushed_without_reports_by_s3_3() {
         <report xmlns='urn:xmpp:reporting:1' reason='urn:xmpp:reporting:spam'/></item></block>";
     assert_eq!(fixture.set_on_account(block, Relation::Own), Some(Ok(None)));
     let push = request("block", &["romeo@montague.net"]);
-    assert_eq!(pushed(&fixture.orders()), Element::parse_str(&push).unwrap());
+    assert_eq!(
+        pushed(&fixture.orders()),
+        Element::parse_str(&push).unwrap()
+    );
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn block_without_items_is_a_bad_request_by_s3_3() {
 }
 
 #[test]
-fn items_without_or_with_a_malformed_address_change_nothing() {
+fn items_with_a_missing_or_malformed_jid_change_nothing() {
     for (item, condition) in [
         ("<item/>", Condition::BadRequest),
         ("<item jid='@'/>", Condition::JidMalformed),
@@ -140,7 +143,7 @@ fn items_without_or_with_a_malformed_address_change_nothing() {
 }
 
 #[test]
-fn blocked_is_told_that_the_account_is_unavailable_before_the_block_holds_by_s3_3() {
+fn a_blocked_contact_gets_unavailable_presence_before_the_block_applies_by_s3_3() {
     let fixture = TestHost::new();
     set(&fixture, "block", &["romeo@montague.net"]);
     let orders = fixture.orders();
@@ -159,7 +162,7 @@ fn presence_does_not_pass_while_blocked_by_s3_3() {
 }
 
 #[test]
-fn block_holds_across_sessions_by_s3_3() {
+fn block_persists_across_sessions_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     fixture.reload();
     assert_eq!(listed(&fixture), ["romeo@montague.net"]);
@@ -167,7 +170,7 @@ fn block_holds_across_sessions_by_s3_3() {
 }
 
 #[test]
-fn presence_of_the_blocked_vanishes_by_s3_3() {
+fn presence_from_a_blocked_jid_is_dropped_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     for kind in [
         "",
@@ -182,7 +185,7 @@ fn presence_of_the_blocked_vanishes_by_s3_3() {
 }
 
 #[test]
-fn messages_of_the_blocked_are_returned_as_if_nobody_were_there_by_s3_3() {
+fn messages_from_a_blocked_jid_bounce_with_service_unavailable_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     let refused = Verdict::Refuse(Condition::ServiceUnavailable.into());
     for kind in ["", "type='chat'", "type='normal'"] {
@@ -198,7 +201,7 @@ fn messages_of_the_blocked_are_returned_as_if_nobody_were_there_by_s3_3() {
 }
 
 #[test]
-fn requests_of_the_blocked_are_refused_and_answers_dropped_by_s3_3() {
+fn iq_requests_from_a_blocked_jid_are_refused_and_replies_dropped_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     let refused = Verdict::Refuse(Condition::ServiceUnavailable.into());
     for kind in ["get", "set"] {
@@ -212,7 +215,7 @@ fn requests_of_the_blocked_are_refused_and_answers_dropped_by_s3_3() {
 }
 
 #[test]
-fn stanzas_to_the_blocked_are_returned_with_an_application_condition_by_s3_3() {
+fn stanzas_to_a_blocked_jid_bounce_with_an_application_condition_by_s3_3() {
     let fixture = blocking(&["romeo@montague.net"]);
     let ping = "<iq type='get' id='1'><ping xmlns='urn:xmpp:ping'/></iq>";
     for stanza in [CHAT, ping, "<presence />", "<presence type='subscribe'/>"] {
@@ -236,7 +239,11 @@ fn stanzas_to_the_blocked_are_returned_with_an_application_condition_by_s3_3() {
         );
     }
     for stanza in ["<message type='error'/>", "<iq type='result' id='1'/>"] {
-        assert_eq!(outbound(&fixture, ROMEO, stanza), Verdict::Ignore, "{stanza}");
+        assert_eq!(
+            outbound(&fixture, ROMEO, stanza),
+            Verdict::Ignore,
+            "{stanza}"
+        );
     }
 }
 
@@ -252,7 +259,7 @@ fn broadcasts_are_not_refused() {
 }
 
 #[test]
-fn unblocked_gets_presence_and_is_heard_again_by_s3_4() {
+fn unblocking_restores_presence_and_delivery_by_s3_4() {
     let fixture = blocking(&["romeo@montague.net", "iago@shakespeare.lit"]);
     set(&fixture, "unblock", &["romeo@montague.net"]);
     let orders = fixture.orders();
@@ -282,7 +289,7 @@ fn unblocking_all_empties_the_list_by_s3_5() {
 }
 
 #[test]
-fn whoever_stays_blocked_by_another_item_is_not_shown_presence_by_s3_4() {
+fn a_jid_still_blocked_by_another_item_gets_no_presence_by_s3_4() {
     let fixture = blocking(&["romeo@montague.net", "montague.net"]);
     set(&fixture, "unblock", &["romeo@montague.net"]);
     assert!(shown(&fixture.orders()).is_empty());
@@ -291,7 +298,7 @@ fn whoever_stays_blocked_by_another_item_is_not_shown_presence_by_s3_4() {
 }
 
 #[test]
-fn items_cover_the_addresses_of_s6() {
+fn items_match_jids_s6() {
     let covered = |item: &str, jid: &str| {
         let fixture = blocking(&[item]);
         let kept_out = inbound(&fixture, jid, CHAT) != Verdict::Pass;
@@ -362,7 +369,7 @@ fn list_has_a_limit() {
 }
 
 #[test]
-fn a_block_that_could_not_be_stored_does_not_hold() {
+fn a_block_that_fails_to_be_stored_is_not_applied() {
     let fixture = TestHost::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
     fixture.store.fail(Some(failure));
@@ -373,17 +380,20 @@ fn a_block_that_could_not_be_stored_does_not_hold() {
 }
 
 #[test]
-fn nobody_sees_or_changes_the_list_of_others() {
+fn other_users_cannot_read_or_change_the_list() {
     let fixture = blocking(&["romeo@montague.net"]);
     for relation in [Relation::Subscriber, Relation::Stranger] {
         assert_eq!(fixture.get_on_account(LIST, relation), None);
-        assert_eq!(fixture.set_on_account(&request("unblock", &[]), relation), None);
+        assert_eq!(
+            fixture.set_on_account(&request("unblock", &[]), relation),
+            None
+        );
     }
     assert_eq!(fixture.get_on_host(LIST), None);
 }
 
 #[test]
-fn requests_have_the_method_of_s3() {
+fn requests_with_the_wrong_iq_type_are_refused_s3() {
     let fixture = TestHost::new();
     let bad = Some(Err(Condition::BadRequest.into()));
     assert_eq!(fixture.set_on_account(LIST, Relation::Own), bad);

@@ -173,7 +173,7 @@ mod tests {
     proptest! {
         /// The cache behaves like a list in order of use that is truncated at the front.
         #[test]
-        fn what_was_not_used_for_the_longest_is_forgotten(
+        fn the_least_recently_used_entry_is_evicted(
             steps in prop::collection::vec((any::<bool>(), 0_u8..12), 0..200),
             max_bytes in 0_usize..4000,
         ) {

@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn what_many_clients_can_do_is_in_memory_once() {
+    fn decoded_capabilities_are_shared_with_the_cache() {
         let cache = Cache::new(1_000_000, &Registry::default());
         let read = || CapsBySession::from_record(GOLDEN).unwrap();
         let capabilities = |sessions: CapsBySession| {

@@ -93,7 +93,7 @@ fn complex_example_of_s5_3_with_languages_and_a_form() {
 }
 
 #[test]
-fn other_hash_functions_have_their_names_at_iana_by_s9_1() {
+fn hash_functions_use_their_iana_names_by_s9_1() {
     let query = query(&format!("{CLIENT}<feature var='a'/>"));
     for (name, ver) in [
         ("sha-1", SHA1),
@@ -145,7 +145,7 @@ fn escaped_less_than_is_not_unescaped_twice_by_s5_1() {
 }
 
 #[test]
-fn what_is_there_twice_makes_an_answer_ill_formed_by_s5_4() {
+fn duplicate_entries_make_an_answer_ill_formed_by_s5_4() {
     let twice = |part: &str| verified(&format!("{CLIENT}<feature var='a'/>{part}{part}"));
     let identity = "<identity category='client' type='pc' xml:lang='en' name='x'/>";
     assert_eq!(twice(identity), Err(VerificationError::IllFormed));
@@ -163,7 +163,7 @@ fn what_is_there_twice_makes_an_answer_ill_formed_by_s5_4() {
 }
 
 #[test]
-fn form_of_two_kinds_makes_an_answer_ill_formed_by_s5_4() {
+fn a_form_with_two_form_types_makes_an_answer_ill_formed_by_s5_4() {
     let form = |second: &str| form("x</value><value>", "").replace("<value></value>", second);
     let with = |second: &str| verified(&format!("{CLIENT}{}", form(second)));
     assert_eq!(with("<value>y</value>"), Err(VerificationError::IllFormed));
@@ -171,7 +171,7 @@ fn form_of_two_kinds_makes_an_answer_ill_formed_by_s5_4() {
 }
 
 #[test]
-fn other_hash_is_no_verification_by_s5_4() {
+fn a_different_hash_fails_verification_by_s5_4() {
     let query = query(CLIENT);
     let ver = verification_string(&query);
     for other in [
@@ -190,7 +190,7 @@ fn other_hash_is_no_verification_by_s5_4() {
 }
 
 #[test]
-fn answers_that_are_too_large_are_not_looked_at() {
+fn oversized_answers_are_rejected() {
     let many = |count: usize| {
         let vars: Vec<String> = (0..count).map(|var| var.to_string()).collect();
         features(&vars)
@@ -207,7 +207,7 @@ fn answers_that_are_too_large_are_not_looked_at() {
 
 /// Each forged answer has the same hash as a client with the features e, f and g.
 #[test]
-fn answers_that_hide_features_are_not_believed_of_others_by_s9_3() {
+fn answers_that_hide_features_are_ambiguous_by_s9_3() {
     let named = |name: &str| CLIENT.replace("Orchard", name);
     let truth = named("Orchard") + &features(&["e", "f", "g"]);
     assert!(is_unambiguous(&truth));
@@ -270,7 +270,7 @@ fn reading(texts: &[String], identities: usize, features: usize, glued: usize) -
 proptest! {
     /// §9.3: however the hash input is split, at most one feature set is trusted for other clients.
     #[test]
-    fn string_stands_for_one_set_of_features_at_most(
+    fn a_verification_string_has_at_most_one_trusted_feature_set(
         identities in prop::collection::btree_set("(client|x)/(pc|web)/(en)?/(A|B)", 0..3),
         features in prop::collection::btree_set("client/pc//A|x/y/z/w|urn:xmpp:dataforms:softwareinfo|[a-z]", 0..6),
         mut form in prop::collection::vec("urn:xmpp:dataforms:softwareinfo|[a-z]", 0..4),
@@ -317,9 +317,11 @@ fn server_announces_its_capabilities_after_authentication_by_s6_3() {
 }
 
 #[test]
-fn announced_string_is_that_of_the_answer_to_disco_info_by_s5_4() {
+fn announced_verification_string_matches_disco_info_by_s5_4() {
     for fixture in [TestHost::new(), TestHost::with_host(host_with_contacts())] {
-        let features = fixture.features.stream_features(Stage::Binding, &fixture.host);
+        let features = fixture
+            .features
+            .stream_features(Stage::Binding, &fixture.host);
         let caps = features
             .iter()
             .find(|feature| feature.is("c", ns::CAPS))
@@ -331,7 +333,7 @@ fn announced_string_is_that_of_the_answer_to_disco_info_by_s5_4() {
 }
 
 #[test]
-fn hosts_with_other_contacts_have_another_string() {
+fn contact_addresses_change_the_verification_string() {
     let of = |host: &Host| verification_string(&info::of_host(host, &TestHost::new().features));
     assert_ne!(of(&host_with_contacts()), of(&TestHost::new().host));
 }
@@ -347,7 +349,7 @@ fn capabilities_can_be_asked_for_by_their_node_by_s6_2() {
 }
 
 #[test]
-fn cache_that_cannot_take_the_largest_answer_is_refused() {
+fn a_cache_smaller_than_the_largest_answer_is_refused() {
     let config = |cache_bytes| Config { cache_bytes };
     assert_eq!(config(65_536).validate(), Ok(()));
     let error = config(65_535).validate().unwrap_err();

@@ -40,7 +40,7 @@ fn clients_are_described_by_s_listing_clients() {
 }
 
 #[test]
-fn who_was_seen_last_comes_first() {
+fn clients_are_sorted_by_last_seen_newest_first() {
     let late = KnownClient {
         last_seen: u64::MAX / 2000,
         ..known(2)
@@ -56,7 +56,7 @@ fn who_was_seen_last_comes_first() {
 }
 
 #[test]
-fn nobody_else_is_told_by_s_security_considerations() {
+fn only_the_account_owner_can_list_clients_by_s_security_considerations() {
     let fixture = TestHost::new();
     assert!(fixture.get_on_account(LIST, Relation::Subscriber).is_none());
     assert!(fixture.get_on_host(LIST).is_none());

@@ -9,7 +9,7 @@ fn text(element: &Element) -> String {
 }
 
 #[test]
-fn the_host_lists_its_commands_and_says_what_they_are_s2_2() {
+fn the_host_lists_and_describes_its_commands_s2_2() {
     let fixture = TestHost::new();
     let node = "http://jabber.org/protocol/commands";
     let list = format!("<query xmlns='http://jabber.org/protocol/disco#items' node='{node}'/>");
@@ -27,7 +27,7 @@ fn the_host_lists_its_commands_and_says_what_they_are_s2_2() {
 }
 
 #[test]
-fn a_command_that_there_is_not_is_not_found_s3_4() {
+fn an_unknown_command_is_item_not_found_s3_4() {
     let command = "<command xmlns='http://jabber.org/protocol/commands' node='fly'/>";
     let error = TestHost::new().set_on_host(command).unwrap().unwrap_err();
     assert_eq!(error.condition, rookery_stanza::Condition::ItemNotFound);

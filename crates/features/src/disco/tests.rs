@@ -47,7 +47,7 @@ fn host_is_a_server_with_at_least_disco_info_by_s3_1() {
 }
 
 #[test]
-fn account_is_registered_by_s3_1() {
+fn an_account_has_the_registered_identity_by_s3_1() {
     for relation in [Relation::Own, Relation::Subscriber] {
         let info = TestHost::new().account_reply(INFO, relation);
         assert_eq!(
@@ -60,7 +60,7 @@ fn account_is_registered_by_s3_1() {
 }
 
 #[test]
-fn features_come_from_the_specs_and_each_once() {
+fn features_come_from_the_specs_without_duplicates() {
     let fixture = TestHost::new();
     let info = fixture.host_reply(INFO);
     let declared: BTreeSet<&str> = fixture
@@ -109,7 +109,7 @@ fn unknown_nodes_are_not_found_by_s7() {
 }
 
 #[test]
-fn empty_node_is_none() {
+fn an_empty_node_attribute_is_ignored() {
     let fixture = TestHost::new();
     let empty = "<query xmlns='http://jabber.org/protocol/disco#info' node=''/>";
     assert_eq!(fixture.get_on_host(empty), fixture.get_on_host(INFO));
@@ -126,11 +126,14 @@ fn strangers_learn_nothing_of_accounts_by_s8() {
     let nothing = Element::new("query", ns::DISCO_ITEMS);
     assert_eq!(fixture.account_reply(ITEMS, Relation::Stranger), nothing);
     let nothing = nothing.with_attribute("node", "nowhere");
-    assert_eq!(fixture.account_reply(ITEMS_NODE, Relation::Stranger), nothing);
+    assert_eq!(
+        fixture.account_reply(ITEMS_NODE, Relation::Stranger),
+        nothing
+    );
 }
 
 #[test]
-fn what_only_the_owner_may_ask_about_is_forbidden_by_xep0013_s2_3() {
+fn owner_only_nodes_are_forbidden_to_other_users_by_xep0013_s2_3() {
     let offline = "<query xmlns='http://jabber.org/protocol/disco#items' node='http://jabber.org/protocol/offline'/>";
     for relation in [Relation::Subscriber, Relation::Stranger] {
         let refused = Some(Err(Condition::Forbidden.into()));

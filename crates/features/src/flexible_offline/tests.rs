@@ -96,7 +96,7 @@ fn withholds(order: &Order) -> bool {
 }
 
 #[test]
-fn messages_are_counted_and_nothing_comes_by_itself_then_s2_2() {
+fn requesting_the_count_stops_automatic_delivery_s2_2() {
     let (fixture, _) = fixture(3);
     assert!(fixture.host_announces("http://jabber.org/protocol/offline"));
     let info = element(fixture.get_on_own(INFO));
@@ -133,7 +133,7 @@ fn headers_name_the_sender_and_the_node_of_each_message_s2_3() {
 }
 
 #[test]
-fn messages_are_viewed_with_their_node_and_stay_s2_4() {
+fn viewed_messages_carry_their_node_and_stay_stored_s2_4() {
     let (fixture, ids) = fixture(5);
     let asked = items("view", &[ids[3], ids[1], ids[3]]);
     assert_eq!(fixture.get_on_own(&asked), Some(Ok(None)));
@@ -156,7 +156,7 @@ fn messages_are_viewed_with_their_node_and_stay_s2_4() {
 }
 
 #[test]
-fn all_messages_are_fetched_and_stay_s2_6() {
+fn fetch_returns_all_messages_and_keeps_them_stored_s2_6() {
     let (fixture, ids) = fixture(250);
     assert_eq!(fixture.get_on_own(&offline("<fetch/>")), Some(Ok(None)));
     assert_eq!(nodes(&fixture.results()), texts(&ids));
@@ -166,10 +166,13 @@ fn all_messages_are_fetched_and_stay_s2_6() {
 
 /// The removed rows that were reported to the home.
 fn removed(fixture: &TestHost) -> Vec<RowId> {
-    let removed = fixture.orders().into_iter().filter_map(|order| match order {
-        Order::Removed(rows, _) => Some(rows),
-        _ => None,
-    });
+    let removed = fixture
+        .orders()
+        .into_iter()
+        .filter_map(|order| match order {
+            Order::Removed(rows, _) => Some(rows),
+            _ => None,
+        });
     removed.flatten().collect()
 }
 
@@ -177,10 +180,7 @@ fn removed(fixture: &TestHost) -> Vec<RowId> {
 fn messages_are_removed_one_by_one_or_all_s2_5_s2_7() {
     let (fixture, ids) = fixture(130);
     let some = [ids[0], ids[1], ids[77]];
-    assert_eq!(
-        fixture.set_on_own(&items("remove", &some)),
-        Some(Ok(None))
-    );
+    assert_eq!(fixture.set_on_own(&items("remove", &some)), Some(Ok(None)));
     assert_eq!(removed(&fixture), some);
     assert_eq!(owed(&fixture).len(), 127);
     assert_eq!(fixture.set_on_own(&offline("<purge/>")), Some(Ok(None)));
@@ -189,7 +189,7 @@ fn messages_are_removed_one_by_one_or_all_s2_5_s2_7() {
 }
 
 #[test]
-fn a_node_that_is_not_there_is_item_not_found_and_nothing_is_done_s2_4_s2_5() {
+fn an_unknown_node_is_item_not_found_and_changes_nothing_s2_4_s2_5() {
     let (fixture, ids) = fixture(2);
     let archived = RowId::from_halves(RowId::order_at(1_700_000_000_000), 0);
     for unknown in [archived.to_string(), "2003-02-27T22:49:17.008Z".to_owned()] {
@@ -214,7 +214,7 @@ fn a_node_that_is_not_there_is_item_not_found_and_nothing_is_done_s2_4_s2_5() {
 }
 
 #[test]
-fn nobody_else_is_answered_s2_4() {
+fn other_users_are_forbidden_s2_4() {
     let (fixture, ids) = fixture(1);
     for relation in [Relation::Subscriber, Relation::Stranger] {
         let view = fixture.get_on_account(&items("view", &ids), relation);
@@ -229,7 +229,7 @@ fn nobody_else_is_answered_s2_4() {
 }
 
 #[test]
-fn requests_that_make_no_sense_are_refused() {
+fn invalid_requests_are_refused() {
     let parse = |method, content: &str| {
         OfflineRequest::parse(method, &Element::parse_str(&offline(content)).unwrap())
     };
@@ -276,7 +276,7 @@ fn requests_that_make_no_sense_are_refused() {
 }
 
 #[test]
-fn a_log_that_fails_is_told_to_whoever_asks() {
+fn a_log_failure_is_a_resource_constraint() {
     let (fixture, ids) = fixture(1);
     fixture
         .log

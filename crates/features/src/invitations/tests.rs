@@ -31,7 +31,7 @@ fn request(fixture: &TestHost, token: &str) -> Option<Vec<Order>> {
 }
 
 #[test]
-fn a_link_names_the_user_and_whether_accounts_are_made_with_it_s5_1() {
+fn a_link_names_the_inviter_and_whether_it_allows_registration_s5_1() {
     let fixture = TestHost::new();
     fixture.at(0);
     let (link, until) = invite(&fixture);
@@ -65,7 +65,7 @@ fn a_token_approves_one_contact_until_it_expires_xep0379_s5_2() {
 }
 
 #[test]
-fn an_account_has_so_many_open_invitations() {
+fn open_invitations_per_account_are_limited() {
     let mut config = crate::Config::default();
     config.invitations.per_account = 1;
     let fixture = TestHost::with_config(&config);

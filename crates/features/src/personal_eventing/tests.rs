@@ -109,7 +109,7 @@ fn bookmarks_are_the_same_for_old_and_new_clients_xep0402_s5() {
 }
 
 #[test]
-fn a_muted_chat_wakes_no_phone_xep0492() {
+fn a_muted_chat_sends_no_push_notification_xep0492() {
     let fixture = TestHost::new();
     let enable = "<enable xmlns='urn:xmpp:push:0' jid='push.example.net' node='n1'/>";
     assert_eq!(fixture.set_on_own(enable), Some(Ok(None)));
@@ -131,7 +131,12 @@ fn a_muted_chat_wakes_no_phone_xep0492() {
              <notify xmlns='urn:xmpp:notification-settings:1'><{setting}/></notify>\
              </extensions></conference>"
         );
-        publish(&fixture, "urn:xmpp:bookmarks:1", "romeo@montague.lit", &chat);
+        publish(
+            &fixture,
+            "urn:xmpp:bookmarks:1",
+            "romeo@montague.lit",
+            &chat,
+        );
         fixture.orders();
         assert_eq!(calls(), expected, "{setting}");
         fixture.reload();
@@ -151,7 +156,7 @@ fn a_muted_chat_wakes_no_phone_xep0492() {
 }
 
 #[test]
-fn what_one_client_has_shown_is_told_to_the_home_xep0490() {
+fn a_published_displayed_marker_is_reported_to_the_home_xep0490() {
     let fixture = TestHost::new();
     let row = RowId::from_halves(1, 2);
     let shown = format!(
@@ -172,7 +177,7 @@ fn what_one_client_has_shown_is_told_to_the_home_xep0490() {
 }
 
 #[test]
-fn keys_are_published_although_the_account_is_full() {
+fn omemo_bundles_are_published_even_if_the_quota_is_exhausted() {
     let mut config = crate::Config {
         bytes_per_account: 10_000,
         ..crate::Config::default()
@@ -197,7 +202,7 @@ fn keys_are_published_although_the_account_is_full() {
 }
 
 #[test]
-fn a_vcard_is_taken_back_with_an_avatar_that_is_larger_than_its_limit_xep0398() {
+fn an_oversized_vcard_is_accepted_if_its_photo_is_the_current_avatar_xep0398() {
     use base64::Engine as _;
     use sha1::Digest as _;
     let fixture = TestHost::new();

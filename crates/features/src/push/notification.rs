@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn only_who_was_asked_answers_and_once() {
+    fn a_reply_is_accepted_once_and_only_from_the_notified_service() {
         let mut pending = PendingNotifications::default();
         assert!(!pending.expect("1".to_owned(), target()));
         let stranger = Jid::parse("push.example.org").unwrap();
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_never_answers_fills_nothing() {
+    fn pending_notifications_are_bounded() {
         let mut pending = PendingNotifications::default();
         let given_up = (0..1000)
             .filter(|id| pending.expect(id.to_string(), target()))
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_that_is_never_reached_is_given_up_after_a_week() {
+    fn an_unreachable_service_is_disabled_after_a_week() {
         let mut pending = PendingNotifications::default();
         let missed = |pending: &mut PendingNotifications, now| pending.missed(&target(), now);
         assert!((0..20).all(|_| !missed(&mut pending, 0)));

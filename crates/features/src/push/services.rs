@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_reads_back_as_it_was_written() {
+    fn a_push_registration_round_trips() {
         let options = Some(Element::new("x", "jabber:x:data").with_attribute("type", "submit"));
         for (target, options) in [(target("a b"), options), (target(""), None)] {
             let device = device(options);
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn all_nodes_of_a_service_or_one_are_meant_by_s6() {
+    fn a_lookup_matches_one_node_or_all_nodes_of_a_service_by_s6() {
         let mut services = PushServices::default();
         for node in ["a", "b"] {
             services.enable(target(node), device(None));

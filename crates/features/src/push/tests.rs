@@ -42,14 +42,14 @@ fn submit(fixture: &TestHost, payload: &str) -> Option<Result<Option<Element>, C
 }
 
 #[test]
-fn account_announces_it_and_the_host_does_not_by_s4_1() {
+fn account_announces_push_and_the_host_does_not_by_s4_1() {
     let fixture = TestHost::new();
     assert!(fixture.account_announces("urn:xmpp:push:0"));
     assert!(!fixture.host_announces("urn:xmpp:push:0"));
 }
 
 #[test]
-fn a_message_that_waits_is_published_to_the_node_by_s7() {
+fn an_undelivered_message_is_published_to_the_push_node_by_s7() {
     let fixture = TestHost::new();
     assert_eq!(submit(&fixture, ENABLE), Some(Ok(None)));
     fixture.waits(MESSAGE, 3);
@@ -73,7 +73,7 @@ fn a_message_that_waits_is_published_to_the_node_by_s7() {
 }
 
 #[test]
-fn what_is_not_worth_it_calls_nobody() {
+fn chat_states_receipts_and_call_signalling_send_no_push() {
     let fixture = TestHost::new();
     submit(&fixture, ENABLE);
     for payload in [
@@ -91,7 +91,7 @@ fn what_is_not_worth_it_calls_nobody() {
 }
 
 #[test]
-fn options_are_published_and_the_last_ones_count_by_s5() {
+fn the_latest_publish_options_are_sent_by_s5() {
     let fixture = TestHost::new();
     let enable = |secret: &str| {
         format!(
@@ -115,7 +115,7 @@ fn options_are_published_and_the_last_ones_count_by_s5() {
 }
 
 #[test]
-fn a_service_has_several_nodes_and_loses_one_or_all_by_s6() {
+fn disable_removes_one_node_or_all_nodes_of_a_service_by_s6() {
     let fixture = TestHost::new();
     submit(&fixture, ENABLE);
     submit(&fixture, &ENABLE.replace("n1", "n2"));
@@ -132,12 +132,15 @@ fn a_service_has_several_nodes_and_loses_one_or_all_by_s6() {
 }
 
 #[test]
-fn requests_that_cannot_be_served_have_their_errors() {
+fn invalid_enable_requests_get_their_error_conditions() {
     let fixture = TestHost::new();
     let enable = "<enable xmlns='urn:xmpp:push:0'/>";
     assert_eq!(submit(&fixture, enable), Some(Err(Condition::BadRequest)));
     let malformed = ENABLE.replace("push.example.net", "@");
-    assert_eq!(submit(&fixture, &malformed), Some(Err(Condition::JidMalformed)));
+    assert_eq!(
+        submit(&fixture, &malformed),
+        Some(Err(Condition::JidMalformed))
+    );
     let form = ENABLE.replace("/>", "><x xmlns='jabber:x:data' type='submit'/></enable>");
     assert_eq!(submit(&fixture, &form), Some(Err(Condition::BadRequest)));
     let long = ENABLE.replace("n1", &"n".repeat(5000));
@@ -153,12 +156,15 @@ fn requests_that_cannot_be_served_have_their_errors() {
 }
 
 #[test]
-fn an_error_disables_the_node_unless_it_passes_by_s7_1() {
+fn an_error_disables_the_node_unless_it_is_temporary_by_s7_1() {
     let fixture = TestHost::new();
     submit(&fixture, ENABLE);
     submit(&fixture, &ENABLE.replace("n1", "n2"));
     fixture.waits(MESSAGE, 1);
-    let ids: Vec<_> = sent(&fixture).into_iter().map(|it| it.id.unwrap()).collect();
+    let ids: Vec<_> = sent(&fixture)
+        .into_iter()
+        .map(|it| it.id.unwrap())
+        .collect();
     let busy = StanzaError::new(Condition::ServiceUnavailable).with_type(ErrorType::Wait);
     let gone = StanzaError::new(Condition::ItemNotFound);
     fixture.answered_from_outside(&service(), &ids[0], Err(&busy));
@@ -197,7 +203,7 @@ fn an_unreachable_service_stays_enabled_by_s7_1() {
 }
 
 #[test]
-fn sender_and_body_are_told_where_the_operator_allows_it_by_s9() {
+fn sender_and_body_are_included_if_configured_by_s9() {
     let mut config = FeaturesConfig::default();
     (config.push.tell_sender, config.push.tell_body) = (true, true);
     let fixture = TestHost::with_config(&config);
@@ -232,7 +238,7 @@ fn a_room_message_is_pushed_only_to_the_device_in_the_room_also_after_a_restart(
 }
 
 #[test]
-fn the_placeholder_stands_for_a_body_that_is_not_told() {
+fn the_placeholder_replaces_a_withheld_body() {
     let mut config = FeaturesConfig::default();
     config.push.placeholder_body = "New message".to_owned();
     let fixture = TestHost::with_config(&config);

@@ -128,8 +128,10 @@ fn refused(got: IqReply) -> Condition {
 }
 
 #[tokio::test]
-async fn newcomers_are_told_what_to_fill_in_by_s3_1_in_both_ways() {
-    let got = RegistrationHost::new().newcomer(IqMethod::Get, GET, 1).await;
+async fn unauthenticated_clients_get_both_legacy_fields_and_a_form_by_s3_1() {
+    let got = RegistrationHost::new()
+        .newcomer(IqMethod::Get, GET, 1)
+        .await;
     let query = got.unwrap().unwrap();
     let form = query.children().find_map(Form::parse).unwrap();
     assert_eq!(form.kind(), Some(NAMESPACE));
@@ -141,7 +143,7 @@ async fn newcomers_are_told_what_to_fill_in_by_s3_1_in_both_ways() {
 }
 
 #[tokio::test]
-async fn fields_and_form_make_an_account_by_s3_1_and_s4() {
+async fn legacy_fields_and_the_form_both_create_an_account_by_s3_1_and_s4() {
     let fixture = RegistrationHost::new();
     assert_eq!(fixture.register("Romeo", "pencil").await, Ok(None));
     let form = submitted(NAMESPACE, "nurse", "pencil");
@@ -159,7 +161,7 @@ async fn name_that_is_taken_is_a_conflict_by_s3_1() {
 }
 
 #[tokio::test]
-async fn what_is_missing_empty_or_not_allowed_is_not_acceptable_by_s3_1() {
+async fn missing_empty_or_invalid_fields_are_not_acceptable_by_s3_1() {
     let fixture = RegistrationHost::new();
     for (name, password) in [
         ("romeo", ""),
@@ -178,7 +180,7 @@ async fn what_is_missing_empty_or_not_allowed_is_not_acceptable_by_s3_1() {
 }
 
 #[tokio::test]
-async fn who_is_not_invited_does_not_learn_which_names_there_are() {
+async fn an_uninvited_client_cannot_probe_for_usernames() {
     let mut fixture = RegistrationHost::new();
     fixture.host = Arc::new(Host {
         invitations: true,
@@ -191,7 +193,7 @@ async fn who_is_not_invited_does_not_learn_which_names_there_are() {
 }
 
 #[tokio::test]
-async fn an_address_makes_no_more_accounts_than_it_may_in_a_while_s3_1_1() {
+async fn registrations_are_rate_limited_per_ip_address_s3_1_1() {
     let fixture = RegistrationHost::with(&Config {
         accounts_per_address: 1,
         ..Config::default()
@@ -206,7 +208,7 @@ async fn an_address_makes_no_more_accounts_than_it_may_in_a_while_s3_1_1() {
 }
 
 #[tokio::test]
-async fn an_address_tries_no_more_names_than_it_may_in_a_while_s3_1_1() {
+async fn username_attempts_are_rate_limited_per_ip_address_s3_1_1() {
     let fixture = RegistrationHost::with(&Config {
         accounts_per_address: 1,
         ..Config::default()
@@ -220,14 +222,16 @@ async fn an_address_tries_no_more_names_than_it_may_in_a_while_s3_1_1() {
 }
 
 #[tokio::test]
-async fn newcomers_have_nothing_to_remove_by_s3_2() {
+async fn remove_before_authentication_is_an_unexpected_request_by_s3_2() {
     let remove = "<query xmlns='jabber:iq:register'><remove/></query>";
-    let got = RegistrationHost::new().newcomer(IqMethod::Set, remove, 1).await;
+    let got = RegistrationHost::new()
+        .newcomer(IqMethod::Set, remove, 1)
+        .await;
     assert_eq!(refused(got), Condition::UnexpectedRequest);
 }
 
 #[tokio::test]
-async fn newcomers_are_let_in_only_where_the_host_allows_it_and_over_tls_by_s11() {
+async fn registration_is_open_only_if_enabled_and_over_tls_by_s11() {
     let fixture = RegistrationHost::new();
     let newcomers = &fixture.registration.newcomers;
     assert!(newcomers.is_open(&fixture.host, true));
@@ -250,7 +254,7 @@ async fn newcomers_are_let_in_only_where_the_host_allows_it_and_over_tls_by_s11(
 }
 
 #[tokio::test]
-async fn users_are_told_that_they_are_registered_by_s3_1() {
+async fn an_authenticated_get_returns_registered_by_s3_1() {
     let Outcome { answer, .. } = RegistrationHost::new().user(IqMethod::Get, GET).await;
     let query = answer.unwrap().unwrap();
     assert!(query.child("registered", NAMESPACE).is_some());
@@ -259,7 +263,7 @@ async fn users_are_told_that_they_are_registered_by_s3_1() {
 }
 
 #[tokio::test]
-async fn users_change_their_password_by_s3_3_and_others_go() {
+async fn a_password_change_closes_other_sessions_by_s3_3() {
     for query in [
         fields("juliet", "new"),
         submitted("jabber:iq:register:changepassword", "juliet", "new"),
@@ -282,7 +286,7 @@ async fn users_change_their_password_by_s3_3_and_others_go() {
 }
 
 #[tokio::test]
-async fn a_password_is_never_changed_to_nothing_by_s3_3() {
+async fn invalid_password_changes_are_refused_by_s3_3() {
     let fixture = RegistrationHost::new();
     let before = fixture.credentials().await;
     for query in [
@@ -303,7 +307,7 @@ async fn a_password_is_never_changed_to_nothing_by_s3_3() {
 }
 
 #[tokio::test]
-async fn removal_is_answered_then_told_to_contacts_then_ends_all_sessions_by_s3_2() {
+async fn removal_replies_then_unsubscribes_contacts_then_ends_all_sessions_by_s3_2() {
     let fixture = RegistrationHost::new();
     let romeo = BareJid::parse("romeo@montague.lit").unwrap();
     let item = RosterItem {
@@ -354,14 +358,14 @@ async fn removal_is_answered_then_told_to_contacts_then_ends_all_sessions_by_s3_
 }
 
 #[tokio::test]
-async fn remove_stands_alone_by_s3_2() {
+async fn remove_with_other_children_is_a_bad_request_by_s3_2() {
     let query = "<query xmlns='jabber:iq:register'><remove/><username>juliet</username></query>";
     let Outcome { answer, .. } = RegistrationHost::new().user(IqMethod::Set, query).await;
     assert_eq!(refused(answer), Condition::BadRequest);
 }
 
 #[tokio::test]
-async fn what_the_operator_does_not_allow_is_not_allowed_by_s3_2_and_s3_3() {
+async fn password_change_and_removal_can_be_disabled_by_s3_2_and_s3_3() {
     let fixture = RegistrationHost::with(&Config {
         change_password: false,
         remove_account: false,
@@ -375,7 +379,7 @@ async fn what_the_operator_does_not_allow_is_not_allowed_by_s3_2_and_s3_3() {
 }
 
 #[test]
-fn limits_and_names_are_checked() {
+fn invalid_limits_and_reserved_names_fail_validation() {
     assert_eq!(Config::default().validate(), Ok(()));
     let config = Config {
         reserved_names: vec!["a@b".to_owned()],

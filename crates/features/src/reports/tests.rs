@@ -30,10 +30,13 @@ fn forwarding() -> Config {
 /// Sends a block request and returns the report messages that it triggers.
 fn messages(fixture: &TestHost, block: &str) -> Vec<Stanza> {
     assert_eq!(fixture.set_on_account(block, Relation::Own), Some(Ok(None)));
-    let sent = fixture.orders().into_iter().filter_map(|order| match order {
-        Order::Send(stanza) => Some(stanza),
-        _ => None,
-    });
+    let sent = fixture
+        .orders()
+        .into_iter()
+        .filter_map(|order| match order {
+            Order::Send(stanza) => Some(stanza),
+            _ => None,
+        });
     sent.collect()
 }
 
@@ -50,12 +53,12 @@ fn reported(message: &Stanza) -> Element {
 }
 
 #[test]
-fn host_announces_it_by_s3() {
+fn host_announces_reporting_by_s3() {
     assert!(TestHost::new().host_announces("urn:xmpp:reporting:1"));
 }
 
 #[test]
-fn what_another_server_reports_about_an_account_here_goes_to_the_operators_by_s5() {
+fn a_remote_report_about_a_local_account_is_forwarded_to_the_operators_by_s5() {
     let fixture = fixture(forwarding());
     let receive = |payload: &str| {
         fixture.received_at_host(&format!(
@@ -85,7 +88,7 @@ fn what_another_server_reports_about_an_account_here_goes_to_the_operators_by_s5
 }
 
 #[test]
-fn nobody_floods_the_operators_with_reports() {
+fn remote_reports_are_rate_limited_and_accepted_only_from_servers() {
     let report = block("reason='urn:xmpp:reporting:spam'>").replace("example.net", "montague.lit");
     let of_person =
         format!("<message from='tybalt@example.net' to='montague.lit'>{report}</message>");
@@ -104,7 +107,10 @@ fn reports_are_counted_by_reason_by_s4() {
         (">", "missing"),
     ] {
         let fixture = TestHost::new();
-        assert!(messages(&fixture, &block(report)).is_empty(), "not forwarded");
+        assert!(
+            messages(&fixture, &block(report)).is_empty(),
+            "not forwarded"
+        );
         assert!(counted(&fixture, reason), "{reason}");
     }
 }
@@ -130,7 +136,7 @@ fn a_report_goes_to_the_server_of_the_reported_address_if_the_reporter_allows_th
 }
 
 #[test]
-fn reports_go_to_the_people_of_the_server() {
+fn reports_are_forwarded_to_the_operators() {
     let fixture = fixture(forwarding());
     let report = "reason='urn:xmpp:reporting:spam'>\
         <text xml:lang='en'>Never came trouble to my house like this.</text>\
@@ -154,7 +160,7 @@ fn reports_go_to_the_people_of_the_server() {
 }
 
 #[test]
-fn report_blocks_as_if_it_were_none_by_s6() {
+fn a_block_applies_even_if_its_report_is_malformed_by_s6() {
     for report in [
         ">",
         "reason='urn:xmpp:reporting:spam'>",
@@ -164,7 +170,10 @@ fn report_blocks_as_if_it_were_none_by_s6() {
         messages(&fixture, &block(report));
         let list = "<blocklist xmlns='urn:xmpp:blocking'/>";
         assert_eq!(
-            fixture.account_reply(list, Relation::Own).children().count(),
+            fixture
+                .account_reply(list, Relation::Own)
+                .children()
+                .count(),
             1
         );
     }
@@ -175,13 +184,16 @@ fn request_that_is_refused_reports_nothing_by_s6() {
     let fixture = fixture(forwarding());
     let bad = block("reason='urn:xmpp:reporting:spam'>").replace("romeo@example.net", "@");
     let refused: StanzaError = Condition::JidMalformed.into();
-    assert_eq!(fixture.set_on_account(&bad, Relation::Own), Some(Err(refused)));
+    assert_eq!(
+        fixture.set_on_account(&bad, Relation::Own),
+        Some(Err(refused))
+    );
     assert!(fixture.orders().is_empty());
     assert!(!counted(&fixture, "spam"));
 }
 
 #[test]
-fn what_is_sent_on_is_bounded() {
+fn forwarded_text_and_stanza_ids_are_bounded() {
     let fixture = fixture(Config {
         max_text_bytes: 5,
         max_stanza_ids: 2,
@@ -198,7 +210,7 @@ fn what_is_sent_on_is_bounded() {
 }
 
 #[test]
-fn one_request_does_not_flood_the_people_of_the_server() {
+fn forwarded_reports_per_request_are_bounded() {
     let fixture = fixture(Config {
         max_reports: 2,
         ..forwarding()
@@ -215,7 +227,7 @@ fn one_request_does_not_flood_the_people_of_the_server() {
 }
 
 #[test]
-fn address_that_is_none_is_refused_with_its_key() {
+fn an_invalid_forward_address_is_reported_with_its_key() {
     let config = Config {
         forward_to: vec!["mailto:@".to_owned()],
         ..Config::default()
@@ -228,7 +240,7 @@ fn address_that_is_none_is_refused_with_its_key() {
 }
 
 #[test]
-fn text_is_cut_between_characters() {
+fn text_is_truncated_at_a_character_boundary() {
     assert_eq!(start_of("é", 1), "");
     assert_eq!(start_of("éa", 2), "é");
     assert_eq!(start_of("abc", 5), "abc");

@@ -50,13 +50,20 @@ impl FakeShell {
         shell
     }
 
-    fn arrive(&mut self, access: StoreAccess, number: usize) -> Option<NextAction<(StoreAccess, usize)>> {
+    fn arrive(
+        &mut self,
+        access: StoreAccess,
+        number: usize,
+    ) -> Option<NextAction<(StoreAccess, usize)>> {
         self.queue.push_back((access, number));
         self.work(Vec::new())
     }
 
     /// Runs a turn, and returns its result unless that starts a job.
-    fn work(&mut self, steps: Vec<(StoreAccess, usize)>) -> Option<NextAction<(StoreAccess, usize)>> {
+    fn work(
+        &mut self,
+        steps: Vec<(StoreAccess, usize)>,
+    ) -> Option<NextAction<(StoreAccess, usize)>> {
         let mut turn = self.scheduler.begin(steps, false)?;
         while self.scheduler.admits(&turn)
             && let Some(step) = self.queue.pop_front()
@@ -100,7 +107,7 @@ impl FakeShell {
 
 proptest! {
     #[test]
-    fn effects_keep_the_order_of_inputs_and_only_appends_run_side_by_side(
+    fn effects_keep_input_order_and_only_appends_run_concurrently(
         events in prop::collection::vec((0..6_usize, any::<usize>()), 0..200)
     ) {
         let (mut shell, mut count) = (FakeShell::open(), 0);
@@ -125,7 +132,10 @@ proptest! {
 #[test]
 fn a_new_home_opens_before_its_first_input() {
     let mut shell = FakeShell::default();
-    assert_eq!(shell.arrive(StoreAccess::Nothing, 0), Some(NextAction::Open));
+    assert_eq!(
+        shell.arrive(StoreAccess::Nothing, 0),
+        Some(NextAction::Open)
+    );
     assert_eq!(shell.queue.len(), 1);
 }
 
@@ -140,7 +150,7 @@ fn a_leaving_home_finishes_its_jobs_and_starts_nothing() {
 }
 
 #[test]
-fn nothing_starts_beside_an_exclusive_job() {
+fn no_job_starts_while_an_exclusive_job_runs() {
     let mut scheduler = FakeShell::open().scheduler;
     scheduler.start_job(1, vec![(StoreAccess::Append, 0)], false);
     assert!(scheduler.takes_more());

@@ -244,7 +244,7 @@ mod tests {
     const V4: &[u8] = &[192, 0, 2, 1, 198, 51, 100, 1, 0xdb, 0xfc, 0x14, 0x66];
 
     #[test]
-    fn version_1_names_the_client_s2_1() {
+    fn version_1_header_gives_the_client_address_s2_1() {
         let line = b"PROXY TCP4 192.0.2.1 198.51.100.1 56316 5222\r\n<?xml";
         let taken = read(line).unwrap();
         assert_eq!(taken.bytes, line.len() - 5, "what follows is the client's");
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_is_the_connection_itself_s2_1() {
+    fn unknown_protocol_falls_back_to_the_peer_address_s2_1() {
         for line in ["PROXY UNKNOWN\r\n", "PROXY UNKNOWN ffff::1 x \t y\r\n"] {
             assert_eq!(source(line.as_bytes()), Ok(Some(Source::Proxy)));
         }
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begins_otherwise_is_no_header_from_its_first_byte_that_differs_s2() {
+    fn missing_header_is_detected_at_the_first_differing_byte_s2() {
         for garbage in ["<", "\u{16}", "GET", "PROXI", "\r\n\r\r", "proxy "] {
             let refused = source(garbage.as_bytes());
             assert_eq!(refused, Err(HeaderError::Missing), "{garbage:?}");
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2_names_the_client_s2_2() {
+    fn version_2_header_gives_the_client_address_s2_2() {
         assert_eq!(
             source(&block(0x21, 0x11, V4)),
             Ok(Some(client("192.0.2.1:56316")))
@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn local_and_other_families_are_the_connection_itself_s2_2() {
+    fn local_command_and_other_families_fall_back_to_the_peer_address_s2_2() {
         for header in [
             block(0x20, 0x00, &[]),
             block(0x20, 0x11, &[1, 2, 3]),
@@ -348,7 +348,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_told_beyond_is_skipped_and_a_checksum_counts_s2_2_3() {
+    fn tlvs_are_skipped_and_the_checksum_is_verified_s2_2_3() {
         let alpn = [1, 0, 3, b'a', b'b', b'c'];
         let sum = [CRC32C, 0, 4, 0, 0, 0, 0];
         let mut header = block(0x21, 0x11, &[V4, &alpn, &sum, &alpn].concat());
@@ -368,7 +368,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_cut_reads_the_same(
+        fn header_parses_the_same_however_the_input_is_split(
             version_2: bool, address: [u8; 4], port: u16,
             cuts in prop::collection::vec(1usize..60, 0..60), rest in prop::collection::vec(any::<u8>(), 0..20),
         ) {

@@ -74,7 +74,12 @@ fn flush(home: &mut TestRoomHome, rows: &[RowId]) -> Vec<(Kind, String)> {
 }
 
 /// Reopens the room in a new home, as after a crash or a move.
-fn reopened(home: TestRoomHome, repeated: Vec<HistoryMessage>, newest: u64, after: u64) -> TestRoomHome {
+fn reopened(
+    home: TestRoomHome,
+    repeated: Vec<HistoryMessage>,
+    newest: u64,
+    after: u64,
+) -> TestRoomHome {
     let stored = LoadedRoom {
         room: home.home.room,
         unsettled_after: after,
@@ -86,7 +91,7 @@ fn reopened(home: TestRoomHome, repeated: Vec<HistoryMessage>, newest: u64, afte
 }
 
 #[test]
-fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again() {
+fn a_replay_skips_an_occupant_who_joined_later_in_the_same_millisecond() {
     let mut home = new_home();
     join_room(&mut home, "romeo", 1_000);
     send_message(&mut home, "romeo", 1_000);
@@ -107,7 +112,7 @@ fn whoever_enters_after_a_message_in_the_same_millisecond_does_not_hear_it_again
 }
 
 #[test]
-fn a_message_that_comes_once_more_is_not_said_behind_newer_ones() {
+fn a_resent_message_is_not_broadcast_after_newer_ones() {
     let mut home = new_home();
     join_room(&mut home, "romeo", 1_000);
     flush(&mut home, &[]);
@@ -139,13 +144,12 @@ fn row_at(time: u64) -> RowId {
 }
 
 #[test]
-fn who_entered_just_before_the_home_fell_is_welcomed_by_the_next_one() {
+fn the_next_home_completes_a_join_from_just_before_a_crash() {
     let mut home = new_home();
     join_room(&mut home, "romeo", 1_000);
     flush(&mut home, &[]);
     let of = |sent: Vec<(Kind, String)>| {
-        sent
-            .into_iter()
+        sent.into_iter()
             .filter(|(kind, _)| matches!(kind, Kind::Presence(_)))
             .count()
     };

@@ -2,7 +2,7 @@
 
 use rookery_stanza::Stanza;
 
-use super::tests::{action, configure, open_room, codes_for};
+use super::tests::{action, codes_for, configure, open_room};
 use crate::{MAX_ANSWER_BYTES, ns};
 
 const ROOM: &str = "cave@rooms.example";
@@ -76,7 +76,10 @@ fn the_password_field_decides_unless_the_form_also_has_the_switch_s10_2() {
 #[test]
 fn the_form_does_not_remove_the_last_owner_s10_4() {
     let mut fixture = open_room("");
-    assert_eq!(codes_for(&configure(&mut fixture, "roomowners="), 0), ["conflict"]);
+    assert_eq!(
+        codes_for(&configure(&mut fixture, "roomowners="), 0),
+        ["conflict"]
+    );
 }
 
 #[test]

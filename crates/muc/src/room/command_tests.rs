@@ -1,6 +1,6 @@
 //! Commands and forms of a room.
 
-use super::tests::{TestRoom, action, open_room, codes_for};
+use super::tests::{TestRoom, action, codes_for, open_room};
 use super::*;
 
 /// Executes a command as a user, with a form if there are fields.
@@ -39,7 +39,7 @@ const TEACHER: [(&str, &str); 3] = [
 ];
 
 #[test]
-fn everybody_sees_the_hats_that_administrators_give_xep_0317() {
+fn hats_assigned_by_admins_are_visible_to_all_occupants_xep_0317() {
     let mut fixture = open_room("");
     fixture.send_as(1, &action((1, 0, 0)));
     assert_eq!(
@@ -70,7 +70,7 @@ fn everybody_sees_the_hats_that_administrators_give_xep_0317() {
 }
 
 #[test]
-fn nobody_puts_on_a_hat_by_himself_xep_0317() {
+fn self_asserted_hats_are_removed_xep_0317() {
     let mut fixture = open_room("");
     let forged = "<presence to='cave@rooms.example/n1'><x xmlns='http://jabber.org/protocol/muc'/>\
         <hats xmlns='urn:xmpp:hats:0'><hat title='Teacher' uri='urn:x:teacher'/></hats></presence>";
@@ -78,7 +78,7 @@ fn nobody_puts_on_a_hat_by_himself_xep_0317() {
 }
 
 #[test]
-fn a_form_that_cannot_be_taken_is_a_bad_payload_xep_0050_s3_4() {
+fn an_invalid_command_form_is_a_bad_payload_xep_0050_s3_4() {
     let mut fixture = open_room("");
     let asked = execute(&mut fixture, 0, CREATE, &[]);
     assert!(text(&asked, 0).contains("status='executing'"));
@@ -104,7 +104,7 @@ fn a_form_that_cannot_be_taken_is_a_bad_payload_xep_0050_s3_4() {
 }
 
 #[test]
-fn who_registers_says_what_he_hears_of_and_can_change_that_s7_10() {
+fn a_member_sets_and_changes_notifications_by_registering_s7_10() {
     let mut fixture = open_room("");
     let register = |notify: &str| {
         format!(
@@ -125,7 +125,7 @@ fn who_registers_says_what_he_hears_of_and_can_change_that_s7_10() {
 }
 
 #[test]
-fn an_address_in_a_mention_may_be_encoded_rfc5122_s2_2() {
+fn a_mention_uri_may_be_percent_encoded_rfc5122_s2_2() {
     let mut fixture = open_room("");
     let add = "<iq type='set' id='m' to='cave@rooms.example'><query xmlns='http://jabber.org/protocol/muc#admin'>\
         <item affiliation='member' jid='veiled1@users.example'/></query></iq>";
@@ -147,7 +147,7 @@ fn an_address_in_a_mention_may_be_encoded_rfc5122_s2_2() {
 }
 
 #[test]
-fn a_node_of_a_command_says_what_it_is_xep_0050_s2_2() {
+fn a_command_node_answers_disco_info_xep_0050_s2_2() {
     let mut fixture = open_room("");
     let ask = |node: &str| {
         format!(
@@ -158,11 +158,14 @@ fn a_node_of_a_command_says_what_it_is_xep_0050_s2_2() {
     let sent = text(&fixture.send_as(0, &ask(CREATE)), 0);
     assert!(sent.contains("category='automation' type='command-node'"));
     assert!(sent.contains("var='http://jabber.org/protocol/commands'"));
-    assert_eq!(codes_for(&fixture.send_as(1, &ask(CREATE)), 1), ["forbidden"]);
+    assert_eq!(
+        codes_for(&fixture.send_as(1, &ask(CREATE)), 1),
+        ["forbidden"]
+    );
 }
 
 #[test]
-fn who_gets_the_name_of_a_removed_account_is_a_stranger_xep_0077_s3_2() {
+fn a_removed_account_loses_its_affiliation_and_hats_xep_0077_s3_2() {
     let mut fixture = open_room("");
     fixture.send_as(0, &action((0, 13, 1)));
     fixture.send_as(0, &action((0, 13, 2)));
@@ -184,7 +187,7 @@ fn who_gets_the_name_of_a_removed_account_is_a_stranger_xep_0077_s3_2() {
 }
 
 #[test]
-fn nobody_takes_a_room_that_has_lost_its_owner() {
+fn joining_an_ownerless_room_grants_no_affiliation() {
     let mut fixture = open_room("persistentroom=1");
     let notice = "<presence type='unsubscribed' to='cave@rooms.example'>\
         <item xmlns='jabber:iq:roster' jid='veiled0@users.example' subscription='remove'/></presence>";

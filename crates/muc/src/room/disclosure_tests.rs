@@ -2,7 +2,7 @@
 
 use rookery_stanza::Stanza;
 
-use super::tests::{TestRoom, action, configure, open_room, codes_for};
+use super::tests::{TestRoom, action, codes_for, configure, open_room};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
@@ -195,7 +195,7 @@ fn each_user_sees_what_the_table_says_in_each_kind_of_room() {
 }
 
 #[test]
-fn registering_passes_neither_password_nor_moderation_nor_member_list_s7_10() {
+fn registering_does_not_bypass_password_moderation_or_member_list_s7_10() {
     for kind in kinds() {
         let mut fixture = room(kind);
         for user in [STRANGER, BANNED] {
@@ -236,8 +236,8 @@ fn outsiders_cannot_probe_for_nicknames_or_accounts() {
     for kind in kinds().filter(|kind| kind.password || kind.members_only) {
         let mut fixture = room(kind);
         for probe in probes {
-            let [present, absent] =
-                [OCCUPANT, 9].map(|user| codes_for(&fixture.send_as(STRANGER, &probe(user)), STRANGER));
+            let [present, absent] = [OCCUPANT, 9]
+                .map(|user| codes_for(&fixture.send_as(STRANGER, &probe(user)), STRANGER));
             assert_eq!(present, absent, "{} in {kind:?}", probe(OCCUPANT));
         }
     }
@@ -272,13 +272,15 @@ fn a_member_does_not_regain_voice_by_registering_s8_4() {
     fixture.send_as(OWNER, &action((OWNER, 10, OCCUPANT)));
     fixture.send_as(OCCUPANT, &register("n1"));
     assert_eq!(
-        fixture.room().role(&TestRoom::client(OCCUPANT).parse().unwrap()),
+        fixture
+            .room()
+            .role(&TestRoom::client(OCCUPANT).parse().unwrap()),
         Role::Visitor
     );
 }
 
 #[test]
-fn each_change_to_an_absent_user_reaches_those_who_see_real_jids_s9_3() {
+fn affiliation_changes_of_absent_users_reach_occupants_who_see_real_jids_s9_3() {
     let invite = format!(
         "<message to='{ROOM}'><x xmlns='{}'><invite to='veiled4@users.example'/></x></message>",
         ns::USER

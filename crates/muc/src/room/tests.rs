@@ -12,7 +12,7 @@ use crate::home::{RoomHome, RoomOutput};
 const ROOM: &str = "cave@rooms.example";
 
 #[test]
-fn outsiders_read_the_archive_only_if_the_room_says_so_xep0313_s5_1_2() {
+fn outsiders_read_the_archive_only_if_logging_is_enabled_xep0313_s5_1_2() {
     let ask = format!("<iq type='set' id='q' to='{ROOM}'><query xmlns='urn:xmpp:mam:2'/></iq>");
     for (logging, refused) in [("enablelogging=0", true), ("enablelogging=1", false)] {
         let sent = open_room(logging).send_as(1, &ask);
@@ -21,7 +21,7 @@ fn outsiders_read_the_archive_only_if_the_room_says_so_xep0313_s5_1_2() {
 }
 
 #[test]
-fn nobody_learns_an_address_from_the_id_of_a_request_s17_4() {
+fn the_id_of_a_relayed_iq_does_not_reveal_a_real_jid_s17_4() {
     let id = |secret: u8| {
         let mut fixture = open_room("enablelogging=0");
         let mut rules = (*fixture.home.room.rules).clone();
@@ -190,7 +190,7 @@ pub(super) fn action((user, what, other): (u8, u8, u8)) -> String {
 
 proptest! {
     #[test]
-    fn occupants_agree_with_the_room_and_nobody_sees_a_hidden_address_s7_2_5(
+    fn occupant_lists_match_the_room_and_hidden_jids_never_leak_s7_2_5(
         actions in prop::collection::vec((0_u8..6, 0_u8..20, 0_u8..6), 0..120)
     ) {
         let mut fixture = TestRoom::new();
@@ -227,7 +227,7 @@ proptest! {
 }
 
 #[test]
-fn an_occupant_is_recognised_in_one_room_and_in_no_other_xep_0421() {
+fn occupant_ids_are_stable_within_a_room_and_differ_between_rooms_xep_0421() {
     let account = BareJid::parse("hecate@users.example").unwrap();
     let id = |room: &str| {
         let mut fixture = TestRoom::new();
@@ -240,7 +240,7 @@ fn an_occupant_is_recognised_in_one_room_and_in_no_other_xep_0421() {
 }
 
 #[test]
-fn whoever_speaks_too_fast_has_to_wait() {
+fn occupant_messages_are_rate_limited() {
     let mut fixture = TestRoom::new();
     fixture.home.room.rules.config.set(Config {
         messages_per_second: 2,
@@ -251,15 +251,11 @@ fn whoever_speaks_too_fast_has_to_wait() {
         let sent = fixture.send_as(0, &action((0, 6, 0)));
         sent.iter().any(Stanza::is_error)
     });
-    assert_eq!(
-        refused.count(),
-        40 - 21,
-        "the burst is ten seconds' worth"
-    );
+    assert_eq!(refused.count(), 40 - 21, "the burst is ten seconds' worth");
 }
 
 #[test]
-fn a_room_is_read_as_it_was_written() {
+fn a_room_round_trips_through_its_records() {
     let mut fixture = TestRoom::new();
     fixture.send_as(0, &action((0, 0, 0)));
     let room = &fixture.home.room;
@@ -325,7 +321,7 @@ pub(super) fn codes_for(sent: &[Stanza], user: u8) -> Vec<String> {
 }
 
 #[test]
-fn who_has_no_name_does_not_enter_s7_2_1() {
+fn joining_without_a_nickname_is_jid_malformed_s7_2_1() {
     let mut fixture = open_room("");
     for nick in ["", "/\u{a0}"] {
         let enter = format!(
@@ -338,7 +334,7 @@ fn who_has_no_name_does_not_enter_s7_2_1() {
 }
 
 #[test]
-fn who_enters_is_warned_when_addresses_are_shown_s7_2_3() {
+fn joining_a_non_anonymous_room_warns_the_occupant_s7_2_3() {
     let mut fixture = open_room("whois=anyone enablelogging=1");
     let sent = fixture.send_as(1, &action((1, 0, 0)));
     assert_eq!(codes_for(&sent, 1), ["100", "110", "170"]);
@@ -360,11 +356,14 @@ fn an_administrator_enters_a_full_room_s7_2_9() {
         ["service-unavailable"]
     );
     fixture.send_as(0, &action((0, 13, 1)));
-    assert_eq!(codes_for(&fixture.send_as(1, &action((1, 0, 0))), 1), ["110"]);
+    assert_eq!(
+        codes_for(&fixture.send_as(1, &action((1, 0, 0))), 1),
+        ["110"]
+    );
 }
 
 #[test]
-fn nobody_acts_on_those_above_him_s8_2_s8_4() {
+fn an_occupant_of_higher_affiliation_cannot_be_kicked_or_muted_s8_2_s8_4() {
     let mut fixture = open_room("");
     for user in 1..4 {
         fixture.send_as(user, &action((user, 0, 0)));
@@ -383,11 +382,14 @@ fn nobody_acts_on_those_above_him_s8_2_s8_4() {
         let silence = fixture.send_as(actor, &action((actor, 10, other)));
         assert_eq!(codes_for(&silence, actor), ["not-allowed"]);
     }
-    assert_eq!(codes_for(&fixture.send_as(2, &action((2, 8, 3))), 3), ["110", "307"]);
+    assert_eq!(
+        codes_for(&fixture.send_as(2, &action((2, 8, 3))), 3),
+        ["110", "307"]
+    );
 }
 
 #[test]
-fn who_is_no_member_any_more_leaves_a_room_for_members_s9_4() {
+fn revoking_membership_removes_the_occupant_from_a_members_only_room_s9_4() {
     let mut fixture = open_room("membersonly=1");
     let member = format!(
         "<iq type='set' id='m' to='{ROOM}'><query xmlns='{}'><item affiliation='member' jid='veiled1@users.example'/></query></iq>",
@@ -395,11 +397,14 @@ fn who_is_no_member_any_more_leaves_a_room_for_members_s9_4() {
     );
     fixture.send_as(0, &member);
     fixture.send_as(1, &action((1, 0, 0)));
-    assert_eq!(codes_for(&fixture.send_as(0, &action((0, 12, 1))), 1), ["110", "321"]);
+    assert_eq!(
+        codes_for(&fixture.send_as(0, &action((0, 12, 1))), 1),
+        ["110", "321"]
+    );
 }
 
 #[test]
-fn a_room_that_nobody_wants_ends_s10_1_3() {
+fn cancelling_the_initial_configuration_destroys_the_room_s10_1_3() {
     let mut fixture = TestRoom::new();
     fixture.send_as(0, &action((0, 0, 0)));
     let cancel = format!(
@@ -412,7 +417,7 @@ fn a_room_that_nobody_wants_ends_s10_1_3() {
 }
 
 #[test]
-fn who_cannot_be_reached_is_removed_s11_1() {
+fn an_unreachable_occupant_is_removed_s11_1() {
     let mut fixture = open_room("");
     fixture.send_as(1, &action((1, 0, 0)));
     let error = |condition| {
@@ -421,7 +426,10 @@ fn who_cannot_be_reached_is_removed_s11_1() {
              <{condition} xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></message>"
         )
     };
-    assert_eq!(codes_for(&fixture.send_as(1, &error("not-acceptable")), 0), [""; 0]);
+    assert_eq!(
+        codes_for(&fixture.send_as(1, &error("not-acceptable")), 0),
+        [""; 0]
+    );
     assert_eq!(
         codes_for(&fixture.send_as(1, &error("recipient-unavailable")), 0),
         ["333"]
@@ -429,7 +437,7 @@ fn who_cannot_be_reached_is_removed_s11_1() {
 }
 
 #[test]
-fn only_presence_without_a_type_enters_s17_2() {
+fn only_available_presence_joins_a_room_s17_2() {
     let mut fixture = open_room("");
     for kind in ["probe", "subscribe", "unavailable", "error"] {
         let presence = format!(
@@ -447,7 +455,7 @@ fn only_presence_without_a_type_enters_s17_2() {
 }
 
 #[test]
-fn who_has_lost_what_he_knew_gets_it_again_s17_2() {
+fn a_repeated_join_resends_the_room_state_s17_2() {
     let mut fixture = open_room("");
     let first = fixture.send_as(1, &action((1, 0, 0)));
     let again = fixture.send_as(1, &action((1, 0, 0)));
@@ -461,7 +469,7 @@ fn who_has_lost_what_he_knew_gets_it_again_s17_2() {
 }
 
 #[test]
-fn what_only_the_room_may_say_is_not_passed_on_s17_2() {
+fn forged_room_elements_are_removed_s17_2() {
     let mut fixture = open_room("");
     let forged = format!(
         "<x xmlns='{}'><item affiliation='owner'/><status code='301'/></x>\

@@ -375,7 +375,7 @@ fn steps() -> impl Strategy<Value = NodeAction> {
 
 proptest! {
     #[test]
-    fn nobody_sees_what_an_access_model_hides_s4_5(
+    fn items_reach_only_users_whom_the_access_model_allows_s4_5(
         is_personal: bool,
         history in prop::collection::vec(steps(), 1..40),
     ) {

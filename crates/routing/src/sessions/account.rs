@@ -192,7 +192,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_is_read_as_it_was_written() {
+    fn an_account_record_round_trips() {
         let route = |resource: &str, session, priority, custodian| Route {
             resource: resource.into(),
             place: SessionRef {

@@ -88,7 +88,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 #[test]
-fn entries_of_version_1_are_what_they_were() {
+fn version_1_entries_encode_to_the_golden_bytes() {
     let written: String = commands()
         .iter()
         .map(|command| hex(&command.encode()) + "\n")
@@ -106,7 +106,7 @@ fn entries_of_version_1_are_read() {
 }
 
 #[test]
-fn snapshots_of_version_1_are_what_they_were_and_are_read() {
+fn version_1_snapshots_match_the_golden_bytes_and_decode() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, "juliet@example.com/balcony", 10);
     cluster.bind(2, "juliet@example.com/balcony", 20);
@@ -134,7 +134,7 @@ fn snapshots_of_version_1_are_what_they_were_and_are_read() {
 }
 
 #[test]
-fn an_answer_is_read_as_it_was_written() {
+fn answers_round_trip() {
     let (owner, epoch) = (RunId(3), 70);
     let place = SessionRef {
         run: owner,
@@ -185,7 +185,7 @@ fn an_entry_that_is_newer_or_unknown_is_refused_and_never_skipped() {
 }
 
 #[test]
-fn frames_without_a_first_one_or_of_a_newer_version_are_refused() {
+fn snapshots_without_a_first_frame_or_of_a_newer_version_are_refused() {
     let missing = SnapshotError::Field("the first frame is missing");
     assert_eq!(SnapshotDecoder::new().frame(&[]), Err(missing.clone()));
     assert_eq!(
@@ -207,7 +207,7 @@ fn bytes(hex: &str) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn bytes_of_a_stranger_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _read = Command::decode(&bytes);
         let mut restoring = SnapshotDecoder::new();
         let _read = restoring.frame(&bytes);

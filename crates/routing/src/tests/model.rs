@@ -265,7 +265,7 @@ fn check(cluster: &TestCluster, model: &Model) {
 
 proptest! {
     #[test]
-    fn the_table_says_what_a_list_of_routes_says(steps in vec(step(), 1..120)) {
+    fn the_table_matches_a_plain_list_of_routes(steps in vec(step(), 1..120)) {
         let mut cluster = TestCluster::of(3);
         let mut model = Model { alive: vec![1, 2, 3], ..Model::default() };
         for step in steps {
@@ -275,7 +275,7 @@ proptest! {
     }
 
     #[test]
-    fn a_snapshot_does_not_change_while_the_table_does(
+    fn a_snapshot_is_unaffected_by_later_changes(
         before in vec(step(), 1..60),
         after in vec(step(), 1..60),
     ) {

@@ -19,7 +19,7 @@ fn place(run: u32, session: u64) -> SessionRef {
 }
 
 #[test]
-fn a_session_is_displaced_only_when_its_node_says_that_it_stopped() {
+fn a_session_is_displaced_only_when_its_node_unbinds_it() {
     let mut cluster = TestCluster::of(2);
     let (account, resource) = parts(BALCONY);
     assert_eq!(cluster.bind(1, BALCONY, 10), Outcome::Done);
@@ -44,7 +44,7 @@ fn a_session_is_displaced_only_when_its_node_says_that_it_stopped() {
 }
 
 #[test]
-fn who_waits_for_a_session_of_a_node_that_died_has_what_it_waited_for() {
+fn a_pending_bind_succeeds_when_the_holders_node_dies() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.bind(2, BALCONY, 20);
@@ -55,7 +55,7 @@ fn who_waits_for_a_session_of_a_node_that_died_has_what_it_waited_for() {
 }
 
 #[test]
-fn at_most_one_waits_for_a_resource_and_that_is_the_last_one() {
+fn only_the_latest_bind_stays_pending_for_a_resource() {
     let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     cluster.bind(2, BALCONY, 20);
@@ -81,7 +81,7 @@ fn at_most_one_waits_for_a_resource_and_that_is_the_last_one() {
 }
 
 #[test]
-fn who_does_not_insist_on_a_resource_is_told_at_once_that_it_is_taken() {
+fn a_yielding_bind_gets_a_conflict_at_once() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     let yielding = bind(BALCONY, 20, OnConflict::Yield);
@@ -90,7 +90,7 @@ fn who_does_not_insist_on_a_resource_is_told_at_once_that_it_is_taken() {
 }
 
 #[test]
-fn a_late_unbind_harms_nobody() {
+fn a_stale_unbind_does_not_remove_another_session() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.unbind(1, BALCONY, 10);
@@ -120,7 +120,7 @@ fn a_change_that_is_proposed_twice_is_made_once() {
 }
 
 #[test]
-fn a_run_that_is_over_has_nothing_and_changes_nothing() {
+fn a_dead_run_loses_its_routes_and_cannot_make_changes() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.apply(Command::Down(RunId(1)));
@@ -140,7 +140,7 @@ fn a_run_that_is_over_has_nothing_and_changes_nothing() {
 }
 
 #[test]
-fn a_session_that_fell_without_its_home_is_told_apart_whatever_changed_since() {
+fn a_sweep_reports_whether_a_dead_session_was_on_its_home_node_despite_later_binds() {
     let mut cluster = TestCluster::of(3);
     cluster.bind(2, BALCONY, 10);
     cluster.bind(1, "juliet@example.com/chamber", 11);
@@ -154,7 +154,7 @@ fn a_session_that_fell_without_its_home_is_told_apart_whatever_changed_since() {
 }
 
 #[test]
-fn a_process_that_starts_again_ends_its_earlier_run() {
+fn a_restarted_node_ends_its_earlier_run() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     let address: Arc<str> = "node-0:7001".into();
@@ -180,7 +180,7 @@ fn a_process_that_starts_again_ends_its_earlier_run() {
 }
 
 #[test]
-fn the_home_is_where_the_oldest_session_is_and_else_the_same_for_all() {
+fn the_home_is_on_the_node_of_the_oldest_session_or_else_placed_by_hash() {
     let mut cluster = TestCluster::of(3);
     let (account, _) = parts(BALCONY);
     let members = [1, 4, 7].map(MemberId);
@@ -199,7 +199,7 @@ fn the_home_is_where_the_oldest_session_is_and_else_the_same_for_all() {
 }
 
 #[test]
-fn a_session_that_is_written_down_is_looked_after_by_its_custodian() {
+fn an_entrusted_session_outlives_its_node() {
     let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     let entrust = Change::Entrust(named(BALCONY, 10), RunId(2));
@@ -216,7 +216,7 @@ fn a_session_that_is_written_down_is_looked_after_by_its_custodian() {
 }
 
 #[test]
-fn the_node_that_a_session_goes_to_hears_of_it() {
+fn entrusting_a_session_notifies_the_target_node() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.events();
@@ -235,7 +235,7 @@ fn the_node_that_a_session_goes_to_hears_of_it() {
 
 /// A node repeats its proposal if the answer is lost.
 #[test]
-fn a_session_that_is_entrusted_twice_lives_on_and_goes_there_once() {
+fn entrusting_a_session_twice_is_idempotent() {
     let mut cluster = TestCluster::of(2);
     cluster.bind(1, BALCONY, 10);
     cluster.events();
@@ -249,7 +249,7 @@ fn a_session_that_is_entrusted_twice_lives_on_and_goes_there_once() {
 }
 
 #[test]
-fn a_late_retry_does_not_bring_back_a_session_that_has_gone_further() {
+fn a_late_retry_does_not_undo_a_later_session_move() {
     let mut cluster = TestCluster::of(3);
     cluster.bind(1, BALCONY, 10);
     for (by, to) in [(1, 2), (2, 3), (1, 2)] {
@@ -333,7 +333,7 @@ fn streams_of_a_component_end_with_their_node() {
 }
 
 #[test]
-fn a_version_that_one_node_does_not_speak_is_not_spoken_and_one_that_was_is() {
+fn the_cluster_version_must_be_supported_by_every_member() {
     let mut cluster = TestCluster::of(2);
     assert_eq!(cluster.table.members().version(), 2);
     let admit = |versions| Command::Admit {
@@ -366,7 +366,7 @@ fn a_version_that_one_node_does_not_speak_is_not_spoken_and_one_that_was_is() {
 }
 
 #[test]
-fn a_node_that_runs_is_not_removed_and_one_that_was_is_unknown() {
+fn only_a_stopped_node_can_be_removed_and_it_cannot_register_again() {
     let mut cluster = TestCluster::of(2);
     let first = MemberId(1);
     assert_eq!(
@@ -409,7 +409,7 @@ fn a_cluster_is_founded_once() {
 }
 
 #[test]
-fn a_node_hears_of_homes_that_leave_it_and_of_those_that_its_sessions_have_elsewhere() {
+fn a_node_is_notified_only_of_home_moves_that_involve_it() {
     let mut cluster = TestCluster::of(3);
     let romeo: BareJid = "romeo@example.com".parse().unwrap();
     let members = cluster.table.members();

@@ -20,11 +20,14 @@ fn ids(through: &[ServiceStanza]) -> Vec<String> {
 }
 
 #[test]
-fn what_is_not_acknowledged_is_sent_again_in_order_xep0198_s5() {
+fn unacknowledged_stanzas_are_resent_in_order_xep0198_s5() {
     let mut link = link(&["1", "2", "3"]);
     let first = link.write(|_| true, |_| true).bytes;
     assert_eq!(ids(&link.acknowledge(1).unwrap()), ["1"]);
-    assert!(link.acknowledge(7).is_none(), "the count exceeds the stanzas sent");
+    assert!(
+        link.acknowledge(7).is_none(),
+        "the count exceeds the stanzas sent"
+    );
     link.send_again();
     let again = link.write(|_| true, |_| true).bytes;
     assert!(first.ends_with(&again) && again.len() < first.len());
@@ -33,7 +36,7 @@ fn what_is_not_acknowledged_is_sent_again_in_order_xep0198_s5() {
 }
 
 #[test]
-fn a_new_stream_counts_anew_and_nothing_is_forgotten() {
+fn new_stream_resets_the_ack_count_and_keeps_unacknowledged_stanzas() {
     let mut link = link(&["1", "2"]);
     link.write(|_| true, |_| true);
     link.acknowledge(1);
@@ -46,7 +49,7 @@ fn a_new_stream_counts_anew_and_nothing_is_forgotten() {
 }
 
 #[test]
-fn a_stream_that_carries_a_way_again_counts_on_xep0198_s4() {
+fn ack_count_continues_when_a_link_reuses_a_stream_xep0198_s4() {
     let mut link = link(&["1", "2"]);
     link.begin(None, 5);
     link.write(|_| true, |_| true);
@@ -56,11 +59,14 @@ fn a_stream_that_carries_a_way_again_counts_on_xep0198_s4() {
 }
 
 #[test]
-fn a_stanza_that_ends_every_stream_goes_back_and_the_rest_goes_on() {
+fn stanza_that_repeatedly_causes_stream_errors_bounces_alone() {
     let mut link = link(&["1", "2", "3"]);
     link.write(|_| true, |_| true);
     link.acknowledge(1);
-    assert!(link.objected().is_none(), "one error does not blame the stanza");
+    assert!(
+        link.objected().is_none(),
+        "one error does not blame the stanza"
+    );
     link.begin(None, 0);
     link.write(|_| true, |_| true);
     assert_eq!(ids(link.objected().as_slice()), ["2"]);
@@ -122,7 +128,7 @@ fn without_acks_a_large_stanza_is_held_for_a_stream_error() {
 }
 
 #[test]
-fn a_hold_ends_after_its_time_or_when_too_much_is_held() {
+fn held_stanzas_are_released_on_timeout_or_at_the_limit() {
     let mut link = link_with_sizes(&[150_000, 1, 200_000], false);
     write_all(&mut link);
     assert!(link.flush(Moment::now()).is_empty());
@@ -144,7 +150,7 @@ fn after_a_stream_error_each_unacknowledged_stanza_gets_an_ack_request() {
 }
 
 #[test]
-fn who_is_not_believed_waits_and_holds_up_nobody_xep0220_s2_6() {
+fn unauthenticated_domain_does_not_block_other_domains_xep0220_s2_6() {
     let mut link = Link::new(Moment::now());
     for (id, from) in [("1", "a.example"), ("2", "b.example"), ("3", "a.example")] {
         let stanza = Stanza::message(MessageType::Chat).with_id(id);

@@ -144,19 +144,19 @@ async fn delete_alice(store: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_account_leaves_nothing_to_its_successor_in_the_embedded_store() {
+async fn a_recreated_account_inherits_no_data_in_the_embedded_store() {
     delete_alice("").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deleted_account_leaves_nothing_to_its_successor_in_redis() {
+async fn a_recreated_account_inherits_no_data_in_redis() {
     let redis = Redis::start().unwrap();
     delete_alice(&redis.configuration()).await;
 }
 
 /// `ALL_DATA_FORMER=/path/to/rookery` runs the fixture on that binary instead, and leaves its data in `target/tmp/all_data.hex`.
 #[tokio::test(flavor = "multi_thread")]
-async fn the_data_of_the_previous_release_opens_whole() {
+async fn all_data_of_the_previous_release_is_readable() {
     let mut files = include_str!("1ca6625.hex").to_owned();
     if let Some(program) = std::env::var_os("ALL_DATA_FORMER") {
         let program = Some(program.into());

@@ -57,7 +57,7 @@ fn each_stream_begins_active_s5() {
 }
 
 #[test]
-fn presence_waits_until_the_client_is_active_and_is_then_the_latest_s3_2() {
+fn only_the_latest_presence_is_buffered_until_the_client_is_active_s3_2() {
     let mut gate = inactive();
     let passed = deliver(&mut gate, &[AVAILABLE, NURSE, AWAY, GONE]);
     assert!(passed.send.is_empty());
@@ -70,14 +70,14 @@ fn presence_waits_until_the_client_is_active_and_is_then_the_latest_s3_2() {
 }
 
 #[test]
-fn of_chat_states_the_last_waits_s3_2() {
+fn only_the_latest_chat_state_is_buffered_s3_2() {
     let mut gate = inactive();
     assert_eq!(deliver(&mut gate, &[COMPOSING, AWAY, PAUSED]).replaced, 1);
     assert_eq!(ids(&gate.indicate(ClientState::Active)), ["away", "paused"]);
 }
 
 #[test]
-fn what_is_important_takes_along_what_came_before_it() {
+fn an_important_stanza_flushes_the_buffer_before_it() {
     let mut gate = inactive();
     assert!(deliver(&mut gate, &[AVAILABLE, COMPOSING]).send.is_empty());
     let passed = deliver(&mut gate, &[NURSE, BODY, GONE]);
@@ -89,7 +89,7 @@ fn what_is_important_takes_along_what_came_before_it() {
 }
 
 #[test]
-fn an_inactive_client_that_says_so_again_gets_nothing_s4_2() {
+fn a_repeated_inactive_indication_flushes_nothing_s4_2() {
     let mut gate = inactive();
     deliver(&mut gate, &[AVAILABLE]);
     assert!(gate.indicate(ClientState::Inactive).is_empty());
@@ -97,7 +97,7 @@ fn an_inactive_client_that_says_so_again_gets_nothing_s4_2() {
 }
 
 #[test]
-fn whatever_is_not_known_to_be_able_to_wait_is_important() {
+fn stanzas_are_important_unless_known_to_be_deferrable() {
     for important in [
         BODY,
         "<presence from='romeo@montague.lit' type='subscribe'/>",
@@ -122,7 +122,7 @@ fn whatever_is_not_known_to_be_able_to_wait_is_important() {
 }
 
 #[test]
-fn what_the_log_owes_does_not_wait() {
+fn owed_messages_are_never_buffered() {
     let mut chat_state = delivery(COMPOSING);
     chat_state.custody = Custody::Log(RowId::from_halves(7, 7));
     let passed = inactive().deliver(vec![chat_state], &Config::default());
@@ -130,7 +130,7 @@ fn what_the_log_owes_does_not_wait() {
 }
 
 #[test]
-fn presence_of_rooms_waits_and_each_counts_xep0045_s7_2() {
+fn room_presence_is_buffered_without_being_replaced_xep0045_s7_2() {
     let occupant = |id: &str, payload: &str| {
         format!(
             "<presence from='coven@chat.lit/witch' id='{id}'>\
@@ -150,7 +150,7 @@ fn presence_of_rooms_waits_and_each_counts_xep0045_s7_2() {
 }
 
 #[test]
-fn real_time_text_waits_as_a_whole_xep0301_s4_2() {
+fn real_time_text_is_buffered_without_being_replaced_xep0301_s4_2() {
     let text = |id: u8| {
         format!(
             "<message from='romeo@montague.lit/orchard' type='chat' id='{id}'>\
@@ -164,7 +164,7 @@ fn real_time_text_waits_as_a_whole_xep0301_s4_2() {
 }
 
 #[test]
-fn copies_wait_if_their_originals_would_xep0280() {
+fn carbons_are_buffered_if_their_originals_would_be_xep0280() {
     let copied = |xml: &str, direction: Direction| {
         let account = BareJid::parse("juliet@capulet.lit").unwrap();
         let copy = Carbon::new(direction, &delivery(xml).stanza);
@@ -180,7 +180,7 @@ fn copies_wait_if_their_originals_would_xep0280() {
 }
 
 #[test]
-fn with_more_than_may_wait_all_of_it_is_sent() {
+fn an_overflow_flushes_the_whole_buffer() {
     let small = Config {
         max_stanzas: 2,
         ..Config::default()
@@ -204,7 +204,7 @@ fn with_more_than_may_wait_all_of_it_is_sent() {
 }
 
 #[test]
-fn operator_chooses_what_waits_s3_2() {
+fn buffering_can_be_disabled_by_configuration_s3_2() {
     let config = Config {
         hold_presence: false,
         hold_chat_states: false,
@@ -219,7 +219,7 @@ fn operator_chooses_what_waits_s3_2() {
 }
 
 #[test]
-fn what_waits_when_the_connection_ends_is_not_lost_and_a_resumed_client_is_active_s5_2() {
+fn the_buffer_survives_a_disconnect_and_a_resumed_client_is_active_s5_2() {
     let mut gate = inactive();
     deliver(&mut gate, &[AVAILABLE, COMPOSING]);
     let waiting: Vec<Delivery> = gate.waiting().cloned().collect();
@@ -314,7 +314,7 @@ proptest! {
     /// Every stanza arrives in order unless a later one replaced it, so the client ends with the same presence and
     /// chat states as without the gate.
     #[test]
-    fn nothing_is_lost_overtaken_or_out_of_date(
+    fn no_stanza_is_lost_reordered_or_stale(
         events in prop::collection::vec(event(), 1..30),
         max_stanzas in 0..8_usize,
     ) {

@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stanza_counts_when_all_before_it_are_settled_s4() {
+    fn a_stanza_counts_as_handled_when_all_earlier_ones_are_settled_s4() {
         let mut inbound = Inbound::default();
         assert_eq!(
             [inbound.received(), inbound.received(), inbound.received()],
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn request_is_answered_when_all_is_settled_that_had_come_s4() {
+    fn an_ack_request_is_answered_when_all_earlier_stanzas_are_settled_s4() {
         let mut inbound = Inbound::default();
         inbound.received();
         inbound.received();
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn request_is_answered_with_what_counts_when_that_takes_too_long_and_once_more_s4() {
+    fn an_overdue_ack_request_gets_the_current_count_and_a_later_update_s4() {
         let mut inbound = Inbound::default();
         inbound.received();
         inbound.received();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_make_no_sense_change_nothing() {
+    fn settling_an_unknown_or_settled_number_changes_nothing() {
         let mut inbound = Inbound::default();
         inbound.received();
         for number in [0, 2, u64::MAX] {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn count_begins_again_after_2_to_the_32_s4() {
+    fn count_wraps_at_2_to_the_32_s4() {
         let near = u64::from(u32::MAX) - 1;
         let mut inbound = Inbound::restore((near, near), &[], (near, near)).unwrap();
         let mut heard = Vec::new();
@@ -256,7 +256,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn count_is_that_of_a_set_of_numbers(settled in prop::collection::vec(0_u64..40, 0..60), received in 0_u64..30) {
+        fn handled_count_matches_a_set_based_model(settled in prop::collection::vec(0_u64..40, 0..60), received in 0_u64..30) {
             let mut inbound = Inbound::default();
             for _ in 0..received {
                 inbound.received();

@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn id_is_made_of_all_bytes_and_not_logged_s5() {
+    fn the_id_uses_all_random_bytes_and_is_redacted_in_debug_output_s5() {
         let id = SmId::from_random([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 255]);
         assert_eq!(id.as_str(), "000102030405060708090a0b0c0d0eff");
         assert_eq!(format!("{id:?}"), "SmId(..)");

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sessions_are_found_again() {
+    fn inserted_sessions_are_found_by_id() {
         let mut map = BySession::default();
         for id in 0..1000 {
             map.insert(SessionId(id), id);

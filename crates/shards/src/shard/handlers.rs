@@ -434,7 +434,7 @@ mod tests {
     use super::{MIN_MESSAGES_PER_TURN, turn};
 
     #[test]
-    fn a_turn_is_the_longer_the_more_messages_wait() {
+    fn turn_length_grows_with_the_number_of_queued_messages() {
         assert_eq!(turn(0), MIN_MESSAGES_PER_TURN);
         assert_eq!(turn(-1), MIN_MESSAGES_PER_TURN);
         assert_eq!(turn(4_000), 1_000);

@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_earlier_logins_of_that_account_are_revoked_and_not_for_ever() {
+    fn revocation_covers_only_earlier_logins_of_the_account_and_expires() {
         let account = |name| BareJid::parse(name).unwrap();
         let (romeo, juliet) = (account("romeo@a.example"), account("juliet@a.example"));
         let mut revoked = RevokedLogins::default();

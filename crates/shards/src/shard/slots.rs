@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn an_account_keeps_its_place_until_it_is_let_go() {
+    fn an_account_keeps_its_slot_until_it_is_removed() {
         let mut slots = Slots::default();
         let juliet = slots.add(slot("juliet@example.com"));
         let romeo = slots.add(slot("romeo@example.com"));
@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn accounts_that_are_idle_are_let_go_in_time() {
+    fn idle_accounts_are_swept_after_their_deadline() {
         let mut slots = Slots::default();
         let place = slots.add(slot("juliet@example.com"));
         slots.watch(place);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_is_watched_is_given_to_nobody_else() {
+    fn a_watched_slot_is_not_reused_before_the_sweep() {
         let mut slots = Slots::default();
         let place = slots.add(slot("juliet@example.com"));
         slots.watch(place);

@@ -4,7 +4,7 @@ use super::*;
 use crate::Jid;
 
 #[test]
-fn all_conditions_of_s8_3_3_and_s4_9_3_are_there_and_read_back() {
+fn all_conditions_of_s8_3_3_and_s4_9_3_round_trip() {
     assert_eq!(Condition::ALL.len(), 22);
     assert_eq!(StreamCondition::ALL.len(), 25);
     for &condition in Condition::ALL {
@@ -50,7 +50,7 @@ fn unknown_condition_is_undefined_by_s8_3_2() {
 }
 
 #[test]
-fn new_address_of_gone_is_its_text_by_s8_3_3_5() {
+fn gone_error_carries_the_new_address_as_text_by_s8_3_3_5() {
     let xml = "<error xmlns='jabber:client' by='example.net' type='cancel'>\
         <gone xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'>\n xmpp:romeo@afterlife.example.net\n </gone></error>";
     let error = StanzaError::parse(&Element::parse_str(xml).unwrap());
@@ -63,7 +63,7 @@ fn new_address_of_gone_is_its_text_by_s8_3_3_5() {
 }
 
 #[test]
-fn stream_error_is_written_with_the_prefix_of_streams_by_s4_9_2() {
+fn stream_error_is_written_with_the_stream_prefix_by_s4_9_2() {
     let error = StreamError::see_other_host("[2001:41D0:1:A49b::1]:9222").with_text("moved & gone");
     let expected = "<stream:error>\
         <see-other-host xmlns='urn:ietf:params:xml:ns:xmpp-streams'>[2001:41D0:1:A49b::1]:9222</see-other-host>\
@@ -74,7 +74,7 @@ fn stream_error_is_written_with_the_prefix_of_streams_by_s4_9_2() {
 }
 
 #[test]
-fn errors_say_what_they_are() {
+fn errors_display_their_condition_and_text() {
     assert_eq!(StanzaError::from(Condition::Gone).to_string(), "gone");
     let error = StreamError::from(StreamCondition::Conflict).with_text("replaced");
     assert_eq!(error.to_string(), "conflict: replaced");

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_copy_is_refused() {
+    fn invalid_carbons_are_rejected() {
         let parse = |xml: &str| Carbon::parse(&Element::parse_str(xml).unwrap());
         assert!(matches!(
             parse("<sent xmlns='urn:example:x'/>"),
@@ -218,7 +218,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_copy_comes_back(id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}", sent: bool) {
+        fn carbons_round_trip(id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}", sent: bool) {
             let direction = if sent { Direction::Sent } else { Direction::Received };
             let body = Element::new("body", ns::CLIENT).with_text(body);
             let original = Stanza::message(MessageType::Normal).with_id(id).with_payload(body);

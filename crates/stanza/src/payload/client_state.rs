@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn chat_states_are_no_states_of_a_client() {
+    fn chat_states_are_not_parsed_as_client_states() {
         for xml in [
             "<active xmlns='http://jabber.org/protocol/chatstates'/>",
             "<csi xmlns='urn:xmpp:csi:0'/>",

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_keeps_its_id_and_offers_what_can_be_done_s3_1() {
+    fn command_session_keeps_its_id_and_lists_its_actions_s3_1() {
         let first = parse("node='list' action='execute'").unwrap();
         let answer = first.answer(CommandStatus::Executing, "s1", None);
         let expected = "<command xmlns='http://jabber.org/protocol/commands' node='list' sessionid='s1' \
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_understood_has_the_error_of_s3_4() {
+    fn invalid_commands_get_the_error_of_s3_4() {
         for (attributes, specific) in [
             ("", None),
             ("node='list' action='jump'", Some("malformed-action")),

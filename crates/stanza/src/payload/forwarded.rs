@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn namespace_is_declared_whatever_the_stanza_looks_like_s3_2() {
+    fn forwarded_stanza_always_declares_its_namespace_s3_2() {
         let empty = Forwarded::new(&Stanza::message(MessageType::Normal));
         let xml =
             "<forwarded xmlns='urn:xmpp:forward:0'><message xmlns='jabber:client'/></forwarded>";
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_removed_is_left_out_xep0313_s3_2() {
+    fn removed_message_is_forwarded_as_an_empty_element_xep0313_s3_2() {
         let removed = Forwarded {
             delay: None,
             stanza: Bytes::new(),
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_no_stanza_is_refused() {
+    fn forwarded_element_without_exactly_one_stanza_is_rejected() {
         assert!(matches!(
             parse("<forwarded xmlns='urn:xmpp:forward:0'/>"),
             Err(ForwardedError::NotOneStanza)
@@ -182,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_stanza_comes_back(id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}", stamp in prop::option::of(0_i64..4_000_000_000_000)) {
+        fn forwarded_stanzas_round_trip(id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}", stamp in prop::option::of(0_i64..4_000_000_000_000)) {
             let body = Element::new("body", ns::CLIENT).with_text(body);
             let stanza = Stanza::message(MessageType::Chat).with_id(id).with_payload(body);
             let delay = stamp.map(|stamp| Delay { from: None, stamp, reason: None });

@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn every_hint_comes_back_and_nothing_else_is_one_s4() {
+    fn hints_round_trip_and_other_elements_are_not_hints_s4() {
         for hint in Hint::ALL {
             assert_eq!(Hint::parse(&hint.to_element()), Some(hint));
         }

@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_make_no_sense_are_refused() {
+    fn invalid_paging_requests_are_rejected() {
         let rows = [
             ("<max>ten</max>", SetError::NotANumber("max")),
             ("<max/>", SetError::NotANumber("max")),
@@ -335,7 +335,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_request_comes_back(max: Option<u32>, place in prop_oneof![
+        fn paging_requests_round_trip(max: Option<u32>, place in prop_oneof![
             Just(PagePosition::First), Just(PagePosition::Last), id().prop_map(PagePosition::After), id().prop_map(PagePosition::Before),
             any::<u32>().prop_map(PagePosition::Index),
         ]) {
@@ -344,7 +344,7 @@ mod tests {
         }
 
         #[test]
-        fn every_result_comes_back(ends in prop::option::of((id(), any::<Option<u64>>(), id())), count: Option<u64>) {
+        fn results_round_trip(ends in prop::option::of((id(), any::<Option<u64>>(), id())), count: Option<u64>) {
             let ends = ends.map(|(first, index, last)| Ends { first, index, last });
             let result = SetResult { ends, count };
             prop_assert_eq!(SetResult::parse(&result.to_element()), Ok(result));

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_takes_nothing_back_is_refused() {
+    fn invalid_retractions_are_rejected() {
         let retract = |xml: &str| Retract::parse(&element(xml)).unwrap_err();
         assert_eq!(
             retract("<retract xmlns='urn:xmpp:message-retract:1'/>"),
@@ -151,7 +151,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_tombstone_comes_back(id in "[ -~]{0,20}", by: bool, stamp in prop::option::of(0_i64..4_000_000_000_000)) {
+        fn tombstones_round_trip(id in "[ -~]{0,20}", by: bool, stamp in prop::option::of(0_i64..4_000_000_000_000)) {
             let by = by.then(|| Jid::parse("a@b/c").unwrap());
             let retracted = Retracted { id: id.into(), by, stamp };
             prop_assert_eq!(Retracted::parse(&retracted.to_element()), Ok(retracted));

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn id_of_a_row_is_added_as_the_element_would_be() {
+    fn adding_a_row_id_equals_appending_a_stanza_id_element() {
         let row = RowId::from_halves(7, u64::MAX);
         let body = "<message><body>Call me but love</body></message>";
         let mut added = Stanza::parse_again(body.into()).unwrap();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_have_their_attributes_and_nothing_inside_s3() {
+    fn stanza_id_requires_id_and_by_and_no_content_s3() {
         let parse = |attributes: &str, content: &str| {
             let xml =
                 format!("<stanza-id xmlns='urn:xmpp:sid:0' {attributes}>{content}</stanza-id>");
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_by_others_stay_s3() {
+    fn stanza_ids_from_other_entities_are_kept_s3() {
         for payload in [
             ROOM_ID,
             "<origin-id xmlns='urn:xmpp:sid:0' id='1'/>",
@@ -259,7 +259,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_id_comes_back(id in "[ -~äé€]{0,40}") {
+        fn stanza_and_origin_ids_round_trip(id in "[ -~äé€]{0,40}") {
             let given = StanzaId { id: id.as_str().into(), by: juliet().to_jid() };
             prop_assert_eq!(StanzaId::parse(&given.to_element()), Ok(given));
             let origin = OriginId(id.into());

@@ -137,12 +137,15 @@ fn element() -> impl Strategy<Value = Element> {
         });
     leaf.prop_recursive(4, 24, 4, |inner| {
         let children = prop::collection::vec(inner.clone(), 0..4);
-        (inner, children, prop::option::weighted(0.2, submitted_form())).prop_map(
-            |(parent, children, form)| {
+        (
+            inner,
+            children,
+            prop::option::weighted(0.2, submitted_form()),
+        )
+            .prop_map(|(parent, children, form)| {
                 let parent = children.into_iter().fold(parent, Element::with_child);
                 form.into_iter().fold(parent, Element::with_child)
-            },
-        )
+            })
     })
 }
 
@@ -176,7 +179,7 @@ fn payload_of(carrier: &Stanza) -> Element {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
     #[test]
-    fn what_is_read_says_the_same_when_written(element in element()) {
+    fn parsed_payloads_round_trip(element in element()) {
         let account = BareJid::parse("a@b").unwrap();
         assert_round_trip(&element, SetRequest::parse, SetRequest::to_element);
         assert_round_trip(&element, SetResult::parse, SetResult::to_element);

@@ -65,7 +65,7 @@ mod tests {
     use super::super::Stanza;
 
     #[test]
-    fn a_stanza_fits_into_two_lines_of_the_cache() {
+    fn stanza_fits_in_two_cache_lines() {
         let size = size_of::<Stanza>();
         assert!(size <= 96, "{size}");
     }

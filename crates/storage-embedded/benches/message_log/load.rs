@@ -79,7 +79,11 @@ pub(crate) fn millis(micros: u64) -> String {
 }
 
 /// Closed-loop load: each of `at_once` callers appends one message at a time.
-pub(crate) async fn closed_loop(at_once: usize, time: Duration, append: impl AsyncFn()) -> RunResult {
+pub(crate) async fn closed_loop(
+    at_once: usize,
+    time: Duration,
+    append: impl AsyncFn(),
+) -> RunResult {
     let before = ProcessUsage::until_now();
     let delays = RefCell::new(delays());
     let started = Instant::now();
@@ -172,7 +176,8 @@ impl RawDisk {
         let place = self.place.get();
         self.file.write_all_at(&self.record, place).expect("space");
         self.file.sync_data().expect("a disk");
-        self.place.set((place + length) % (Self::FILE_BYTES - length));
+        self.place
+            .set((place + length) % (Self::FILE_BYTES - length));
     }
 }
 

@@ -27,7 +27,7 @@ use rookery_telemetry::Registry;
 use tempfile::TempDir;
 use tokio::runtime::Builder;
 
-use load::{RunResult, DiskProbe, closed_loop, disk, millis, open_loop};
+use load::{DiskProbe, RunResult, closed_loop, disk, millis, open_loop};
 use traffic::{ACCOUNTS, MessageGenerator, account};
 
 fn main() {

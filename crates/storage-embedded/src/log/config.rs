@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_that_are_not_allowed_are_named() {
+    fn validation_errors_name_the_invalid_setting() {
         assert_eq!(LogConfig::default().validate(), Ok(()));
         let small = LogConfig {
             segment_bytes: NonZeroU32::MIN,

@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_filler_has_any_length_and_checksum_that_are_asked_for(
+        fn a_filler_record_matches_any_length_and_checksum(
             length in prop_oneof![9_usize..400, 16_000_usize..17_000],
             chain: u32, synced: u32, checksum: u32,
         ) {

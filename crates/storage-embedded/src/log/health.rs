@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_counted_and_shown_until_something_was_written_again() {
+    fn a_full_disk_is_reported_until_a_write_succeeds() {
         let registry = Registry::new();
         let health = Health::new(Metrics::register(&registry));
         let full = WriteError::of_io(io::ErrorKind::StorageFull.into());
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_that_does_not_answer_is_seen_while_the_write_is_still_waited_for() {
+    fn a_stalled_disk_is_reported_while_the_write_is_pending() {
         let registry = Registry::new();
         let health = Health::new(Metrics::register(&registry));
         health.begin();

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_job_waits_for_room_and_no_later_one_overtakes_it() {
+    fn jobs_wait_for_queue_capacity_in_order() {
         let (write_queue, jobs) = write_queue(32);
         assert_eq!(write_queue.enter(job(), 10).now_or_never(), Some(Ok(())));
         let mut large = Box::pin(write_queue.enter(job(), usize::MAX));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn confirmations_have_room_of_their_own() {
+    fn confirmations_have_their_own_queue_capacity() {
         let (write_queue, _jobs) = write_queue(2);
         for _ in 0..2 {
             let entered = write_queue.enter(job(), 10).now_or_never();

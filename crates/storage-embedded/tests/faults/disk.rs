@@ -61,7 +61,7 @@ async fn open(path: &Path, registry: &Registry) -> std::sync::Arc<EmbeddedStore>
 }
 
 #[test]
-fn a_full_disk_fails_exactly_what_was_not_stored() {
+fn a_full_disk_fails_exactly_the_unstored_writes() {
     run_on_a_disk("fills_the_disk", "4m");
 }
 
@@ -71,7 +71,7 @@ fn a_full_disk_fails_exactly_the_messages_that_were_not_appended() {
 }
 
 #[test]
-fn a_disk_that_cannot_be_written_is_named_at_the_start() {
+fn a_read_only_disk_is_reported_at_startup() {
     run_on_a_disk("finds_the_disk_read_only", "4m");
 }
 

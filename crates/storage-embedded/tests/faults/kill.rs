@@ -10,7 +10,7 @@ use crate::workload::{self, ConfirmedWrites};
 const ROUNDS: usize = 20;
 
 #[tokio::test]
-async fn everything_confirmed_survives_kill_9_at_any_moment() {
+async fn confirmed_writes_survive_kill_9_at_any_moment() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("store.db");
     let mut confirmed = ConfirmedWrites::default();

@@ -298,7 +298,8 @@ impl AckedOperations {
             let acked = ids.get(&(row.ingress.session, row.ingress.count));
             acked.is_some_and(|id| *id != row.id)
         });
-        let describe = |row: &Row| format!("{:?} of {number} is at {} as well", row.ingress, row.id);
+        let describe =
+            |row: &Row| format!("{:?} of {number} is at {} as well", row.ingress, row.id);
         other.map(describe).collect()
     }
 }
@@ -430,7 +431,7 @@ fn last_segment(folder: &Path) -> usize {
 
 /// Negative control for the test above: without syncs, the checks must detect lost messages.
 #[tokio::test]
-async fn without_syncs_a_loss_of_power_costs_messages() {
+async fn without_syncs_a_power_loss_loses_messages() {
     let disk = Disk::new().unwrap().lying("");
     open(&disk.seen()).unwrap().close().await;
     disk.sync().unwrap();

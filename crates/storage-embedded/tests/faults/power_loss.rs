@@ -26,7 +26,7 @@ fn command(disk: &Disk) -> Command {
 }
 
 #[tokio::test]
-async fn everything_confirmed_survives_a_loss_of_power() {
+async fn confirmed_writes_survive_a_power_loss() {
     let disk = Disk::new().unwrap();
     let mut confirmed = ConfirmedWrites::default();
     for round in 0..ROUNDS {

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_order_and_its_place_are_one() {
+    fn row_orders_round_trip_through_stream_ids() {
         for number in [
             0,
             1,
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_read_as_it_was_written() {
+    fn index_entries_round_trip() {
         let with = Jid::parse("juliet@capulet.example/balcony").unwrap();
         for origin in [None, Some(Origin::of("1"))] {
             let entry = in_index(&with, 7, origin);

@@ -21,7 +21,7 @@ impl RedisFixture {
 rookery_storage::backup_suite!(async || RedisFixture::standalone().await);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn backups_are_made_of_clusters_and_put_back_there() -> Result<(), StoreError> {
+async fn backup_and_restore_work_on_redis_cluster() -> Result<(), StoreError> {
     let servers = cluster(&[]).await;
     let urls = vec![servers[1].url()];
     let open = async |prefix: &str| {
@@ -35,9 +35,9 @@ async fn backups_are_made_of_clusters_and_put_back_there() -> Result<(), StoreEr
         RedisFixture::open(&config, Vec::new()).await
     };
     let (from, into) = (open("a").await, open("b").await);
-    backup::an_account_is_put_back_as_it_was(from.ports(), into.ports()).await?;
+    backup::an_account_is_restored_unchanged(from.ports(), into.ports()).await?;
     let (from, into) = (open("c").await, open("d").await);
-    backup::a_log_is_put_back_as_it_was(from.ports(), into.ports()).await?;
+    backup::a_log_is_restored_unchanged(from.ports(), into.ports()).await?;
     let (from, into) = (open("e").await, open("f").await);
-    backup::all_hosts_and_accounts_are_found(from.ports(), into.ports()).await
+    backup::export_lists_all_hosts_and_accounts(from.ports(), into.ports()).await
 }

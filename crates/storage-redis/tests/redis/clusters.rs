@@ -24,7 +24,7 @@ fn config(servers: &[RedisProcess]) -> Config {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rules_of_stores_hold_in_a_cluster() -> Result<(), StoreError> {
+async fn conformance_cases_pass_on_redis_cluster() -> Result<(), StoreError> {
     let servers = cluster(&[]).await;
     let config = config(&servers);
     let fixture = RedisFixture::open(&config, servers).await;
@@ -39,26 +39,26 @@ async fn the_rules_of_stores_hold_in_a_cluster() -> Result<(), StoreError> {
     }
     each! {
         suite::accounts::accounts_are_listed_by_host_in_pages
-        suite::accounts::answers_to_creation_are_in_order
+        suite::accounts::account_creation_results_are_in_request_order
         suite::accounts::a_deleted_account_is_gone
         suite::rosters::writes_of_one_update_are_made_in_order
-        suite::data::records_are_found_by_the_beginnings_of_their_terms
-        suite::data::what_is_gone_is_found_no_more
-        suite::data::records_come_back_with_the_account
+        suite::data::records_are_found_by_search_term_prefix
+        suite::data::search_terms_are_removed_with_their_record
+        suite::data::records_are_loaded_with_the_account
         suite::message_log::rows_of_one_request_go_to_several_logs
-        suite::message_log::answers_to_appending_are_in_the_order_of_the_rows
+        suite::message_log::append_results_are_in_row_order
         suite::message_log::appends_of_another_epoch_are_refused
         suite::message_log::a_row_is_refused_unless_its_id_is_above_the_last
         suite::message_log::rows_are_found_by_correspondent
         suite::message_log::logs_are_listed_by_host_in_pages
         suite::message_log::an_erased_log_is_gone
-        suite::message_log::retention_goes_in_steps
+        suite::message_log::retention_trims_in_bounded_steps
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_servers_get_their_share_of_the_accounts() {
+async fn accounts_are_spread_over_all_primaries() {
     let servers = cluster(&[]).await;
     let fixture = RedisFixture::open(&config(&servers), servers).await;
     let accounts = (0..60).map(|nth| (account(&format!("user{nth}@a.example")), credentials()));
@@ -74,7 +74,7 @@ async fn all_servers_get_their_share_of_the_accounts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_go_on_while_their_slot_moves_to_another_server() {
+async fn appends_continue_during_a_slot_migration() {
     let servers = cluster(&[]).await;
     let fixture = RedisFixture::open(&config(&servers), servers).await;
     let romeo = account("romeo@montague.example");
@@ -96,7 +96,7 @@ async fn appends_go_on_while_their_slot_moves_to_another_server() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn where_a_slot_has_moved_to_nothing_is_confirmed_before_the_replica_has_it() {
+async fn appends_to_a_migrated_slot_wait_for_the_new_replica() {
     let servers = replicated_cluster().await;
     let config = Config {
         durability: Durability::Wait,
@@ -131,7 +131,7 @@ async fn where_a_slot_has_moved_to_nothing_is_confirmed_before_the_replica_has_i
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_slot_of_a_mark_may_move_as_well() {
+async fn writes_continue_when_the_slot_of_a_marker_key_migrates() {
     let servers = replicated_cluster().await;
     let config = Config {
         durability: Durability::Wait,

@@ -77,7 +77,7 @@ async fn cost(records: usize) -> [u64; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operations_on_one_record_cost_the_same_beside_ten_times_as_many() {
+async fn record_operations_cost_the_same_with_ten_times_as_many_records() {
     let (usual, large) = (cost(100).await, cost(1000).await);
     // The health checks of the connections add a little.
     assert!(

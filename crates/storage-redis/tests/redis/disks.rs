@@ -40,7 +40,7 @@ async fn pair() -> Option<RedisFixture> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_confirmed_is_there_after_primary_and_replica_died_at_once() {
+async fn confirmed_writes_survive_killing_both_primary_and_replica() {
     let Some(mut fixture) = pair().await else {
         return;
     };
@@ -54,7 +54,7 @@ async fn what_is_confirmed_is_there_after_primary_and_replica_died_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_replica_has_in_memory_only_is_not_confirmed() {
+async fn a_write_that_the_replica_has_not_synced_is_not_confirmed() {
     let Some(fixture) = pair().await else {
         return;
     };

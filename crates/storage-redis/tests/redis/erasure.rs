@@ -48,7 +48,7 @@ fn dump(server: &RedisProcess) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_account_leaves_nothing_anywhere() {
+async fn a_deleted_account_leaves_no_data_in_any_key() {
     let fixture = RedisFixture::standalone().await;
     let [romeo, juliet] = ["romeo@montague.example", "juliet@montague.example"].map(account);
     let new = |account| vec![(account, credentials())];
@@ -78,7 +78,7 @@ async fn an_account_leaves_nothing_anywhere() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removal_that_was_cut_short_is_finished_by_the_next_one() {
+async fn an_interrupted_deletion_is_finished_by_a_retry() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let new = vec![(romeo.clone(), credentials())];

@@ -43,7 +43,7 @@ fn metric(fixture: &RedisFixture, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_is_killed_during_appends_loses_and_doubles_nothing() {
+async fn killing_redis_during_appends_loses_and_duplicates_nothing() {
     let server = RedisProcess::durable(&[]);
     let config = Config {
         urls: vec![server.url()],
@@ -79,7 +79,7 @@ async fn a_server_that_is_killed_during_appends_loses_and_doubles_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_its_replica_nothing_is_confirmed_and_later_it_counts_once() {
+async fn an_append_fails_without_the_replica_and_its_retry_is_deduplicated() {
     let mut fixture = pair(|config| config.patience_ms = millis(5000)).await;
     let romeo = account("romeo@montague.example");
     let first = append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -99,7 +99,7 @@ async fn without_its_replica_nothing_is_confirmed_and_later_it_counts_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replicas_that_are_late_are_waited_for_on_the_connection_that_wrote() {
+async fn slow_replicas_are_awaited_without_reconnecting() {
     let fixture = pair(|config| config.wait_ms = millis(2000)).await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -117,7 +117,7 @@ async fn replicas_that_are_late_are_waited_for_on_the_connection_that_wrote() {
 
 /// Since Redis 7.2, `WAIT` covers another connection's write only if the waiting connection has written after it.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_there_already_is_not_confirmed_before_replicas_have_it_though_memory_is_full() {
+async fn a_duplicate_waits_for_replicas_even_if_memory_is_full() {
     let fixture = pair(|config| config.patience_ms = millis(1000)).await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -136,7 +136,7 @@ async fn what_is_there_already_is_not_confirmed_before_replicas_have_it_though_m
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_connection_does_not_confirm_what_an_earlier_one_wrote_before_replicas_have_it() {
+async fn a_retry_on_a_new_connection_still_waits_for_replicas() {
     let fixture = pair(|_| {}).await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -160,7 +160,7 @@ async fn a_new_connection_does_not_confirm_what_an_earlier_one_wrote_before_repl
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn commands_that_timed_out_and_ran_all_the_same_count_once() {
+async fn commands_resent_after_a_timeout_take_effect_once() {
     let server = RedisProcess::start(&[]);
     let config = Config {
         urls: vec![server.url()],
@@ -197,7 +197,7 @@ async fn commands_that_timed_out_and_ran_all_the_same_count_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_answer_may_take_longer_than_the_half_second_that_the_library_waits_by_itself() {
+async fn a_reply_may_exceed_the_client_librarys_default_timeout() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -213,7 +213,7 @@ async fn an_answer_may_take_longer_than_the_half_second_that_the_library_waits_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn when_too_much_waits_appends_wait_in_front_and_others_are_refused() {
+async fn a_full_queue_delays_appends_and_rejects_other_writes() {
     let server = RedisProcess::start(&[]);
     let config = Config {
         urls: vec![server.url()],
@@ -254,7 +254,7 @@ async fn when_too_much_waits_appends_wait_in_front_and_others_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scripts_that_the_server_has_forgotten_are_told_again() {
+async fn scripts_are_reloaded_after_a_script_flush() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
@@ -265,7 +265,7 @@ async fn scripts_that_the_server_has_forgotten_are_told_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_closed_store_does_what_waits_and_refuses_the_rest() {
+async fn closing_the_store_finishes_queued_writes_and_rejects_new_ones() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let store = &fixture.store;

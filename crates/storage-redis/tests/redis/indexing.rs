@@ -52,7 +52,7 @@ fn received(rows: &[Row]) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_found_by_correspondent_however_many_came_since_the_last_question() {
+async fn a_correspondent_query_indexes_any_backlog_of_rows() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     assert_eq!(fixture.count(&romeo, filter(0), 9000).await, Ok(0));
@@ -70,7 +70,7 @@ async fn rows_are_found_by_correspondent_however_many_came_since_the_last_questi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_that_go_before_they_are_in_the_index_never_enter_it() {
+async fn rows_trimmed_before_indexing_never_enter_the_index() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let mut ids = Vec::new();

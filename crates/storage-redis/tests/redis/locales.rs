@@ -38,12 +38,16 @@ async fn danish() -> RedisFixture {
     ];
     let server = RedisProcess::start_in(&Redis::program(), &[], &environment);
     let sorts = server.ask("EVAL return('00b0'<'00aa') 0");
-    assert_eq!(sorts, redis::Value::Int(1), "the Danish collation is not in effect");
+    assert_eq!(
+        sorts,
+        redis::Value::Int(1),
+        "the Danish collation is not in effect"
+    );
     RedisFixture::on(server).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn later_homes_open_a_log_and_earlier_ones_do_not() {
+async fn epochs_compare_correctly_in_a_danish_locale() {
     let fixture = danish().await;
     let romeo = account("romeo@montague.example");
     let epochs = [
@@ -74,7 +78,7 @@ async fn later_homes_open_a_log_and_earlier_ones_do_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_appended_again_counts_once_at_any_time() {
+async fn duplicates_are_detected_in_a_danish_locale() {
     let fixture = danish().await;
     let romeo = account("romeo@montague.example");
     let mut before = None;

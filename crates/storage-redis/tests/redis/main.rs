@@ -2,7 +2,6 @@
 
 #![cfg(test)]
 
-mod read_sizes;
 mod backup;
 mod clusters;
 mod costs;
@@ -10,15 +9,16 @@ mod disks;
 mod erasure;
 mod faults;
 mod fences;
-mod special_characters;
 mod indexing;
 mod locales;
+mod managed_services;
 mod messages;
 mod opening;
 mod proxies;
+mod read_sizes;
 mod security;
 mod sentinels;
 mod servers;
-mod managed_services;
+mod special_characters;
 mod suite;
 mod times;

@@ -19,7 +19,7 @@ async fn open(server: RedisProcess, durability: Durability) -> RedisFixture {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_role_and_wait_keeps_what_it_may_lose_and_nothing_else() {
+async fn a_server_without_role_and_wait_supports_only_reply_durability() {
     let arguments = [
         "--rename-command",
         "ROLE",
@@ -50,7 +50,7 @@ async fn a_server_without_role_and_wait_keeps_what_it_may_lose_and_nothing_else(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_an_append_only_file_replicas_confirm_where_that_is_said_to_be_enough() {
+async fn waitmemory_accepts_replica_confirmation_without_aof() {
     let server = RedisProcess::start(&[]);
     let mut replica = RedisProcess::replica_of(&server).await;
     let url = server.url();
@@ -73,5 +73,9 @@ async fn without_an_append_only_file_replicas_confirm_where_that_is_said_to_be_e
     let refused = append(&*fixture.store, message(&romeo, 2)).await;
     let refused = refused.unwrap_err().to_string();
     assert!(refused.contains("0 of 1 replicas"), "{refused}");
-    assert_eq!(fixture.tail(&romeo).await.unwrap().owed, 2, "the row is written");
+    assert_eq!(
+        fixture.tail(&romeo).await.unwrap().owed,
+        2,
+        "the row is written"
+    );
 }

@@ -25,11 +25,14 @@ async fn error_text(arguments: &[&str], change: impl FnOnce(&mut Config)) -> Str
 async fn a_server_that_evicts_data_is_refused() {
     let arguments = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
     let error_text = error_text(&arguments, |config| config.durability = Durability::Reply).await;
-    assert!(error_text.contains("set maxmemory-policy noeviction"), "{error_text}");
+    assert!(
+        error_text.contains("set maxmemory-policy noeviction"),
+        "{error_text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_without_replicas_and_without_a_file_is_refused_by_those_who_wait() {
+async fn wait_durability_rejects_a_server_without_replicas_or_aof() {
     let error_text = error_text(&[], |_| {}).await;
     assert!(
         error_text.contains("Redis has 0 replicas and writes wait for 1"),
@@ -39,18 +42,21 @@ async fn a_server_without_replicas_and_without_a_file_is_refused_by_those_who_wa
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_syncs_every_second_is_refused_by_those_who_wait_for_disks() {
+async fn waitaof_durability_rejects_appendfsync_everysec() {
     let arguments = ["--appendonly", "yes", "--appendfsync", "everysec"];
     let error_text = error_text(&arguments, |config| {
         config.durability = Durability::WaitAof;
         config.replicas = 0;
     });
     let error_text = error_text.await;
-    assert!(error_text.contains("needs appendfsync always"), "{error_text}");
+    assert!(
+        error_text.contains("needs appendfsync always"),
+        "{error_text}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_may_come_after_the_store() {
+async fn redis_may_start_after_the_store_opens() {
     let mut server = RedisProcess::start(&[]);
     server.kill();
     let config = Config {
@@ -60,7 +66,10 @@ async fn a_server_may_come_after_the_store() {
     };
     let mut fixture = RedisFixture::open(&config, vec![server]).await;
     let error_text = fixture.health().unwrap_err().to_string();
-    assert!(error_text.contains("check store.redis.urls"), "{error_text}");
+    assert!(
+        error_text.contains("check store.redis.urls"),
+        "{error_text}"
+    );
     assert!(fixture.servers[0].run());
     while fixture.health().is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -68,7 +77,7 @@ async fn a_server_may_come_after_the_store() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_replica_is_no_server_to_write_to() {
+async fn a_replica_is_rejected_as_the_primary() {
     let primary = RedisProcess::durable(&[]);
     let replica = RedisProcess::replica_of(&primary).await;
     let config = Config {
@@ -83,7 +92,7 @@ async fn a_replica_is_no_server_to_write_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn files_that_cannot_be_used_end_the_start() {
+async fn unusable_files_and_settings_fail_the_startup() {
     let open = async |change: fn(&mut Config)| {
         let mut config = Config::default();
         change(&mut config);
@@ -105,7 +114,8 @@ async fn files_that_cannot_be_used_end_the_start() {
         config.tls.ca = Some("/nowhere".into());
     });
     assert!(
-        error_text.await
+        error_text
+            .await
             .starts_with("store.redis.tls.ca: /nowhere cannot be read")
     );
     let error_text = open(|config| config.replicas = 0).await;

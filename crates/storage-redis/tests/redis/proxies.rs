@@ -84,7 +84,7 @@ async fn after_failover(replicated: bool) -> (RedisFixture, FailoverProxy) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_primary_takes_no_writes_and_is_not_read_after_the_next_one() {
+async fn writes_and_later_reads_go_to_the_new_primary() {
     let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, ROWS))
@@ -97,7 +97,7 @@ async fn a_former_primary_takes_no_writes_and_is_not_read_after_the_next_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_only_a_former_primary_has_is_not_confirmed_again() {
+async fn unreplicated_rows_of_a_former_primary_are_written_again() {
     let (fixture, _proxy) = after_failover(false).await;
     let romeo = account("romeo@montague.example");
     // These are duplicates on the former primary, so they need no write there.
@@ -112,7 +112,7 @@ async fn what_only_a_former_primary_has_is_not_confirmed_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_former_primary_is_noticed_by_those_who_only_read() {
+async fn a_read_only_client_notices_a_failover() {
     let (fixture, _proxy) = after_failover(true).await;
     let romeo = account("romeo@montague.example");
     let config = Config {

@@ -18,7 +18,7 @@ fn sent(fixture: &RedisFixture) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn large_rows_are_read_for_one_page_and_not_to_count_or_to_keep_them() {
+async fn paging_reads_one_page_and_count_and_trim_read_no_payloads() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     let large = PAGE_BYTES / 8;

@@ -37,7 +37,7 @@ fn allow(server: &RedisProcess, rights: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_user_with_few_rights_is_enough() {
+async fn the_minimal_acl_is_sufficient() {
     // In Redis 6.2 these commands belong to the keyspace category.
     let former = MINIMAL_ACL.replace("+@connection", "+@connection -wait -select -asking");
     for rights in [MINIMAL_ACL, &former] {
@@ -56,18 +56,22 @@ async fn a_user_with_few_rights_is_enough() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_password_is_told_of() {
+async fn a_wrong_redis_password_is_reported() {
     let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
     allow(&server, MINIMAL_ACL);
-    let fixture = RedisFixture::open(&config(server.url(), &directory, "herring"), vec![server]).await;
+    let fixture =
+        RedisFixture::open(&config(server.url(), &directory, "herring"), vec![server]).await;
     let error_text = fixture.health().unwrap_err().to_string();
-    assert!(error_text.contains("user, password_file and tls"), "{error_text}");
+    assert!(
+        error_text.contains("user, password_file and tls"),
+        "{error_text}"
+    );
     assert!(!error_text.contains("herring"), "{error_text}");
 }
 
 /// Errors never contain the password, even if the server echoes it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_password_that_a_server_repeats_is_not_told() {
+async fn a_password_echoed_by_the_server_is_redacted() {
     let echo_server = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = echo_server.local_addr().unwrap().port();
     std::thread::spawn(move || {
@@ -96,7 +100,7 @@ async fn a_password_that_a_server_repeats_is_not_told() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_connection_that_is_refused_for_want_of_room_is_tried_again() {
+async fn a_connection_refused_by_maxclients_is_retried() {
     let (server, directory) = (RedisProcess::start(&[]), tempfile::tempdir().unwrap());
     allow(&server, MINIMAL_ACL);
     let client = redis::Client::open(server.url()).unwrap();
@@ -107,7 +111,8 @@ async fn a_connection_that_is_refused_for_want_of_room_is_tried_again() {
         command.arg(words.collect::<Vec<_>>());
         command.query(&mut operator).unwrap()
     };
-    let fixture = RedisFixture::open(&config(server.url(), &directory, "swordfish"), vec![server]).await;
+    let fixture =
+        RedisFixture::open(&config(server.url(), &directory, "swordfish"), vec![server]).await;
     let romeo = account("romeo@montague.example");
     append(&*fixture.store, message(&romeo, 1)).await.unwrap();
     ask("CONFIG SET maxclients 1");
@@ -173,7 +178,7 @@ fn server(tls: &Tls) -> (RedisProcess, String) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_are_reached_by_tls_and_shown_a_certificate() {
+async fn the_store_connects_with_mutual_tls() {
     let directory = tempfile::tempdir().unwrap();
     let tls = certificates(&directory);
     let (server, url) = server(&tls);
@@ -207,7 +212,7 @@ async fn a_certificate_of_another_authority_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_file_that_cannot_be_used_is_named_and_nothing_of_it_is_told() {
+async fn an_invalid_pem_file_is_named_without_quoting_its_content() {
     let directory = tempfile::tempdir().unwrap();
     let good = certificates(&directory);
     let broken = directory.path().join("broken.pem");
@@ -244,7 +249,10 @@ async fn a_file_that_cannot_be_used_is_named_and_nothing_of_it_is_told() {
         let opened = RedisStore::open(&config, Handle::current(), &Registry::new()).await;
         let error_text = opened.unwrap_err().to_string();
         let (named, what) = error_text.split_once(" must have ").unwrap();
-        assert!(named.starts_with(&format!("store.redis.{key}: ")), "{error_text}");
+        assert!(
+            named.starts_with(&format!("store.redis.{key}: ")),
+            "{error_text}"
+        );
         assert!(named.ends_with("broken.pem"), "{error_text}");
         assert!(what.contains("in PEM"), "{error_text}");
     }

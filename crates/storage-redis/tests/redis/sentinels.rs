@@ -12,7 +12,7 @@ use crate::servers::{RedisFixture, RedisProcess};
 const CONFIRMED: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_confirmed_outlives_the_primary_and_appends_go_on() {
+async fn confirmed_rows_survive_a_sentinel_failover() {
     let primary = RedisProcess::durable(&[]);
     let replicas = [
         RedisProcess::replica_of(&primary).await,
@@ -61,7 +61,7 @@ async fn what_was_confirmed_outlives_the_primary_and_appends_go_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_sentinel_that_does_not_know_the_name_is_told_of() {
+async fn an_unknown_sentinel_master_name_is_reported() {
     let primary = RedisProcess::durable(&[]);
     let sentinel = RedisProcess::sentinel_of(&primary);
     let config = Config {
@@ -72,5 +72,8 @@ async fn a_sentinel_that_does_not_know_the_name_is_told_of() {
     };
     let fixture = RedisFixture::open(&config, vec![primary, sentinel]).await;
     let error_text = fixture.health().unwrap_err().to_string();
-    assert!(error_text.contains("has no primary named \"raven\""), "{error_text}");
+    assert!(
+        error_text.contains("has no primary named \"raven\""),
+        "{error_text}"
+    );
 }

@@ -23,7 +23,7 @@ const ACCOUNTS: [&str; 8] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn accounts_with_odd_names_are_apart_and_have_everything() {
+async fn accounts_with_special_characters_are_isolated_and_listed() {
     let fixture = RedisFixture::standalone().await;
     let accounts: Vec<_> = ACCOUNTS.iter().map(|text| account(text)).collect();
     let new = accounts
@@ -99,7 +99,7 @@ async fn every_byte_of_a_row_survives() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn names_and_terms_of_records_may_be_anything() {
+async fn record_names_and_terms_may_contain_special_characters() {
     let fixture = RedisFixture::standalone().await;
     let romeo = account("romeo@montague.example");
     fixture

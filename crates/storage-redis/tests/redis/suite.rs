@@ -5,7 +5,7 @@ use crate::servers::RedisFixture;
 rookery_storage::message_log_suite!(async || RedisFixture::standalone().await);
 rookery_storage::store_suite!(async || RedisFixture::standalone().await);
 rookery_storage::store_suite! { @ async || RedisFixture::standalone().await, claims:
-    whoever_comes_first_decides_for_all
+    the_first_claim_wins
     a_released_claim_is_free
     an_announcement_holds_until_it_is_replaced_or_expires
 }

@@ -88,7 +88,7 @@ fn matches(filter: &Filter, row: &Row) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_are_found_and_counted_by_the_time_that_readers_see() {
+async fn pages_and_counts_filter_by_receive_time() {
     let fixture = RedisFixture::standalone().await;
     let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
     assert!(all.is_sorted_by_key(|row| row.id));
@@ -117,7 +117,7 @@ async fn rows_are_found_and_counted_by_the_time_that_readers_see() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rows_leave_by_the_time_that_readers_see() {
+async fn retention_uses_the_receive_time() {
     let fixture = RedisFixture::standalone().await;
     let (romeo, all) = (account("romeo@montague.example"), fill(&fixture).await);
     let retention = Retention {

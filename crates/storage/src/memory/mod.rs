@@ -406,7 +406,7 @@ mod tests {
 
     crate::store_suite!(async || Box::new(MemoryStore::new()));
     crate::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
-        whoever_comes_first_decides_for_all
+        the_first_claim_wins
         a_released_claim_is_free
         an_announcement_holds_until_it_is_replaced_or_expires
     }
@@ -429,7 +429,7 @@ mod tests {
     crate::backup_suite!(async || StoreWithLog::default());
 
     #[tokio::test]
-    async fn a_store_told_to_fail_fails_until_told_otherwise() {
+    async fn an_injected_store_failure_lasts_until_cleared() {
         let store = MemoryStore::new();
         let account = BareJid::parse("romeo@montague.example").unwrap();
         let failure = StoreError::Unavailable("injected failure".to_owned());

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_is_read_as_it_was_written() {
+    fn each_entity_kind_round_trips() {
         let without_keys = Entity::Account(Credentials::default());
         for entity in [without_keys, Entity::Room, Entity::PubSub] {
             assert_eq!(read("hall@a.example", &entity.to_record()), Ok(entity));
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_kind_of_an_earlier_record_without_keys_follows_from_its_address() {
+    fn the_kind_of_a_legacy_record_without_keys_is_inferred_from_its_jid() {
         let earlier = [0x08, 0x01];
         assert_eq!(read("hall@rooms.example", &earlier), Ok(Entity::Room));
         assert_eq!(read("pubsub.example", &earlier), Ok(Entity::PubSub));

@@ -88,7 +88,7 @@ fn golden_bytes_are_written_and_read() {
 }
 
 #[test]
-fn a_record_of_a_newer_version_says_what_to_do() {
+fn a_record_of_a_newer_version_gives_a_helpful_error() {
     let newer = Envelope {
         version: 2,
         body: vec![0xff],
@@ -102,7 +102,7 @@ fn a_record_of_a_newer_version_says_what_to_do() {
 }
 
 #[test]
-fn a_field_that_is_not_known_yet_is_skipped() {
+fn an_unknown_record_field_is_skipped() {
     let mut body = client().encode_body();
     body.extend_from_slice(b"\x7a\x03new");
     let record = Envelope { version: 1, body }.encode_to_vec();
@@ -127,7 +127,7 @@ fn a_record_without_a_version_is_damaged() {
 }
 
 #[test]
-fn a_record_with_a_state_that_is_not_known_is_damaged() {
+fn a_record_with_an_unknown_subscription_state_is_corrupt() {
     let record = b"\x08\x01\x12\x07\x0a\x03a.b\x20\x09";
     assert!(matches!(
         RosterItem::from_record(record),
@@ -137,7 +137,7 @@ fn a_record_with_a_state_that_is_not_known_is_damaged() {
 
 proptest! {
     #[test]
-    fn every_item_comes_back(
+    fn every_roster_item_round_trips(
         name: Option<String>,
         groups: Vec<String>,
         pending_in: Option<Vec<u8>>,
@@ -152,7 +152,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_whatever_cause_more_than_an_error(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_cause_a_panic(bytes: Vec<u8>) {
         drop(Credentials::from_record(&bytes));
         drop(RosterItem::from_record(&bytes));
         drop(Client::from_record(&bytes));

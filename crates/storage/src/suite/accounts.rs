@@ -22,7 +22,9 @@ pub async fn a_new_account_has_its_credentials(store: &impl Store) -> Result<(),
 }
 
 /// Creating an account again changes nothing.
-pub async fn an_account_that_exists_is_left_alone(store: &impl Store) -> Result<(), StoreError> {
+pub async fn creating_an_existing_account_changes_nothing(
+    store: &impl Store,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let created = store
         .create_accounts(vec![(romeo.clone(), credentials(2))])
@@ -33,7 +35,9 @@ pub async fn an_account_that_exists_is_left_alone(store: &impl Store) -> Result<
 }
 
 /// Results are in request order, and the first of two accounts with the same name wins.
-pub async fn answers_to_creation_are_in_order(store: &impl Store) -> Result<(), StoreError> {
+pub async fn account_creation_results_are_in_request_order(
+    store: &impl Store,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = jid("juliet@capulet.example");
     let accounts = vec![
@@ -49,7 +53,7 @@ pub async fn answers_to_creation_are_in_order(store: &impl Store) -> Result<(), 
 }
 
 /// Credentials are replaced as a whole, and setting them never creates an account.
-pub async fn credentials_are_replaced_only_where_there_is_an_account(
+pub async fn setting_credentials_never_creates_an_account(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -62,7 +66,7 @@ pub async fn credentials_are_replaced_only_where_there_is_an_account(
 }
 
 /// Compare-and-swap fails if another writer has changed the credentials.
-pub async fn credentials_are_not_replaced_once_they_are_others(
+pub async fn replacing_credentials_fails_if_they_have_changed(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -89,7 +93,7 @@ pub async fn a_deleted_account_is_gone(store: &impl Store) -> Result<(), StoreEr
 }
 
 /// A new account inherits no data from a deleted account of the same name.
-pub async fn a_deleted_account_leaves_nothing(store: &impl Store) -> Result<(), StoreError> {
+pub async fn a_deleted_account_leaves_no_data(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
     for account in [&romeo, &juliet] {
@@ -170,9 +174,7 @@ pub async fn accounts_are_listed_by_host_in_pages(store: &impl Store) -> Result<
 }
 
 /// Wildcard characters of query languages are literal in account names.
-pub async fn names_that_look_like_patterns_are_only_names(
-    store: &impl Store,
-) -> Result<(), StoreError> {
+pub async fn wildcards_in_account_names_are_literal(store: &impl Store) -> Result<(), StoreError> {
     let names = ["%", "a%", "a*", "a_", "a{b}", "a[b]?", "a;--"];
     for name in names {
         account(store, &format!("{name}@montague.example")).await?;

@@ -44,13 +44,13 @@ pub struct BackupPorts<'a> {
 macro_rules! backup_suite {
     ($make:expr) => {
         $crate::backup_suite! { @ $make,
-            an_account_is_put_back_as_it_was
-            an_account_that_exists_is_not_put_back
-            entities_without_keys_or_localpart_are_found_and_put_back
-            a_log_is_put_back_as_it_was
-            a_log_that_was_put_back_goes_on
+            an_account_is_restored_unchanged
+            a_restore_skips_an_existing_account
+            entities_without_keys_or_localpart_are_exported_and_restored
+            a_log_is_restored_unchanged
+            a_restored_log_continues_above_its_last_id
             logs_are_read_in_parts_of_bounded_size
-            all_hosts_and_accounts_are_found
+            export_lists_all_hosts_and_accounts
         }
     };
     (@ $make:expr, $($rule:ident)+) => {$(
@@ -182,7 +182,7 @@ async fn read_account(ports: BackupPorts<'_>) -> Result<AccountCopy, StoreError>
 }
 
 /// Credentials, roster, records and search terms survive a restore.
-pub async fn an_account_is_put_back_as_it_was(
+pub async fn an_account_is_restored_unchanged(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
@@ -226,7 +226,7 @@ pub async fn an_account_is_put_back_as_it_was(
 }
 
 /// A restore leaves an existing account unchanged.
-pub async fn an_account_that_exists_is_not_put_back(
+pub async fn a_restore_skips_an_existing_account(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
@@ -243,7 +243,7 @@ pub async fn an_account_that_exists_is_not_put_back(
 }
 
 /// Ids, timestamps, flags, replaced payloads and search keys survive a restore.
-pub async fn a_log_is_put_back_as_it_was(
+pub async fn a_log_is_restored_unchanged(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
@@ -268,11 +268,7 @@ pub async fn a_log_is_put_back_as_it_was(
         assert!(from.log.replace(&romeo(), id, "a tombstone".into()).await?);
     }
     let rows = read_log(from).await?;
-    assert_eq!(
-        rows.len(),
-        38,
-        "three rows were delivered and not archived"
-    );
+    assert_eq!(rows.len(), 38, "three rows were delivered and not archived");
     copy_log(from, into).await?;
     assert_eq!(read_log(into).await?, rows);
 
@@ -307,7 +303,7 @@ pub async fn a_log_is_put_back_as_it_was(
 }
 
 /// A restored log continues above all earlier ids, including removed ones, and any home can open it.
-pub async fn a_log_that_was_put_back_goes_on(
+pub async fn a_restored_log_continues_above_its_last_id(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
@@ -361,7 +357,7 @@ pub async fn logs_are_read_in_parts_of_bounded_size(
 }
 
 /// Export lists all accounts page by page, and no host without accounts.
-pub async fn all_hosts_and_accounts_are_found(
+pub async fn export_lists_all_hosts_and_accounts(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {
@@ -378,7 +374,7 @@ pub async fn all_hosts_and_accounts_are_found(
 }
 
 /// A room has no keys, and a pubsub service has no localpart either.
-pub async fn entities_without_keys_or_localpart_are_found_and_put_back(
+pub async fn entities_without_keys_or_localpart_are_exported_and_restored(
     from: BackupPorts<'_>,
     into: BackupPorts<'_>,
 ) -> Result<(), StoreError> {

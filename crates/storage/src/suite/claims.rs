@@ -6,9 +6,7 @@ use crate::claims::ClaimStore;
 use crate::error::StoreError;
 
 /// All callers get the first caller's value.
-pub async fn whoever_comes_first_decides_for_all(
-    store: &impl ClaimStore,
-) -> Result<(), StoreError> {
+pub async fn the_first_claim_wins(store: &impl ClaimStore) -> Result<(), StoreError> {
     assert_eq!(store.claimed("cluster").await?, None);
     assert_eq!(store.claim("cluster", "verona").await?, "verona");
     assert_eq!(store.claimed("cluster").await?.as_deref(), Some("verona"));

@@ -74,7 +74,7 @@ async fn change(
 }
 
 /// Loading an account returns its records of the requested kinds, sorted and unchanged.
-pub async fn records_come_back_with_the_account(store: &impl Store) -> Result<(), StoreError> {
+pub async fn records_are_loaded_with_the_account(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let all: Vec<u8> = (0..=u8::MAX).collect();
     let writes = vec![
@@ -100,7 +100,7 @@ pub async fn records_come_back_with_the_account(store: &impl Store) -> Result<()
 }
 
 /// Writing a record replaces the one with the same kind and name.
-pub async fn a_record_takes_the_place_of_the_one_before(
+pub async fn writing_a_record_replaces_the_previous_one(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -140,7 +140,7 @@ pub async fn there_are_no_records_without_an_account(store: &impl Store) -> Resu
 }
 
 /// The quota applies to the resulting size, including names. An update that exceeds it changes nothing.
-pub async fn an_update_beyond_the_limit_changes_nothing(
+pub async fn an_update_over_the_quota_changes_nothing(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -157,7 +157,7 @@ pub async fn an_update_beyond_the_limit_changes_nothing(
 }
 
 /// An account above a lowered quota can still shrink its records.
-pub async fn an_update_that_makes_room_is_always_made(
+pub async fn a_shrinking_update_is_allowed_over_the_quota(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -187,7 +187,9 @@ pub async fn writes_to_records_are_made_in_order(store: &impl Store) -> Result<(
 }
 
 /// Accounts cannot see or change each other's records.
-pub async fn records_are_apart(store: &impl Store) -> Result<(), StoreError> {
+pub async fn records_of_different_accounts_are_isolated(
+    store: &impl Store,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
     change(store, &romeo, vec![put(NOTE, "a", b"1")]).await?;
@@ -200,9 +202,7 @@ pub async fn records_are_apart(store: &impl Store) -> Result<(), StoreError> {
 }
 
 /// A search returns a host's records that match all terms, sorted by localpart, up to a limit.
-pub async fn records_are_found_by_the_beginnings_of_their_terms(
-    store: &impl Store,
-) -> Result<(), StoreError> {
+pub async fn records_are_found_by_search_term_prefix(store: &impl Store) -> Result<(), StoreError> {
     let people = [
         ("romeo@montague.example", "romeo", "montague"),
         ("benvolio@montague.example", "ben", "montague"),
@@ -240,17 +240,29 @@ pub async fn records_are_found_by_the_beginnings_of_their_terms(
 }
 
 /// Search terms are removed with their record and with their account.
-pub async fn what_is_gone_is_found_no_more(store: &impl Store) -> Result<(), StoreError> {
+pub async fn search_terms_are_removed_with_their_record(
+    store: &impl Store,
+) -> Result<(), StoreError> {
     let count = || async {
         let found = store.find_data("montague.example", CARD, Vec::new(), 9);
         Ok::<_, StoreError>(found.await?.len())
     };
     let romeo = account(store, "romeo@montague.example").await?;
-    change(store, &romeo, vec![put_with_terms("a", &[("first", "romeo")])]).await?;
+    change(
+        store,
+        &romeo,
+        vec![put_with_terms("a", &[("first", "romeo")])],
+    )
+    .await?;
     assert_eq!(count().await?, 1);
     change(store, &romeo, vec![put(CARD, "a", b"")]).await?;
     assert_eq!(count().await?, 0);
-    change(store, &romeo, vec![put_with_terms("a", &[("first", "romeo")])]).await?;
+    change(
+        store,
+        &romeo,
+        vec![put_with_terms("a", &[("first", "romeo")])],
+    )
+    .await?;
     assert!(store.delete_account(&romeo).await?);
     assert_eq!(count().await?, 0);
     let created = vec![(romeo.clone(), credentials(1))];

@@ -27,39 +27,39 @@ macro_rules! store_suite {
     ($make:expr) => {
         $crate::store_suite! { @ $make, accounts:
             a_new_account_has_its_credentials
-            an_account_that_exists_is_left_alone
-            answers_to_creation_are_in_order
-            credentials_are_replaced_only_where_there_is_an_account
-            credentials_are_not_replaced_once_they_are_others
+            creating_an_existing_account_changes_nothing
+            account_creation_results_are_in_request_order
+            setting_credentials_never_creates_an_account
+            replacing_credentials_fails_if_they_have_changed
             a_deleted_account_is_gone
-            a_deleted_account_leaves_nothing
+            a_deleted_account_leaves_no_data
             accounts_are_listed_by_host_in_pages
-            names_that_look_like_patterns_are_only_names
+            wildcards_in_account_names_are_literal
         }
         $crate::store_suite! { @ $make, rosters:
             there_is_no_roster_without_an_account
             a_new_account_has_an_empty_roster
-            every_field_of_an_item_survives
-            an_item_takes_the_place_of_the_one_before
+            every_roster_item_field_is_stored
+            writing_a_roster_item_replaces_the_previous_one
             a_removed_item_leaves_a_tombstone
             a_forgotten_item_leaves_no_tombstone
-            a_contact_that_comes_back_takes_its_tombstone_away
+            adding_a_contact_again_removes_its_tombstone
             tombstones_below_the_floor_are_dropped
             writes_of_one_update_are_made_in_order
             items_are_in_the_order_of_their_jids
-            rosters_are_apart
+            rosters_of_different_accounts_are_isolated
         }
         $crate::store_suite! { @ $make, data:
-            records_come_back_with_the_account
-            a_record_takes_the_place_of_the_one_before
+            records_are_loaded_with_the_account
+            writing_a_record_replaces_the_previous_one
             records_are_read_by_kind_and_name
             there_are_no_records_without_an_account
-            an_update_beyond_the_limit_changes_nothing
-            an_update_that_makes_room_is_always_made
+            an_update_over_the_quota_changes_nothing
+            a_shrinking_update_is_allowed_over_the_quota
             writes_to_records_are_made_in_order
-            records_are_apart
-            records_are_found_by_the_beginnings_of_their_terms
-            what_is_gone_is_found_no_more
+            records_of_different_accounts_are_isolated
+            records_are_found_by_search_term_prefix
+            search_terms_are_removed_with_their_record
         }
     };
     (@ $make:expr, $area:ident: $($rule:ident)+) => {$(

@@ -81,7 +81,7 @@ pub async fn a_new_account_has_an_empty_roster(store: &impl Store) -> Result<(),
 }
 
 /// An item is read back unchanged in every subscription state.
-pub async fn every_field_of_an_item_survives(store: &impl Store) -> Result<(), StoreError> {
+pub async fn every_roster_item_field_is_stored(store: &impl Store) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let states = [
         Subscription::None,
@@ -120,7 +120,7 @@ pub async fn every_field_of_an_item_survives(store: &impl Store) -> Result<(), S
 }
 
 /// Writing an item replaces the existing item for that JID.
-pub async fn an_item_takes_the_place_of_the_one_before(
+pub async fn writing_a_roster_item_replaces_the_previous_one(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -169,7 +169,7 @@ pub async fn a_forgotten_item_leaves_no_tombstone(store: &impl Store) -> Result<
 }
 
 /// Writing an item removes the tombstone of its JID.
-pub async fn a_contact_that_comes_back_takes_its_tombstone_away(
+pub async fn adding_a_contact_again_removes_its_tombstone(
     store: &impl Store,
 ) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
@@ -253,7 +253,9 @@ pub async fn items_are_in_the_order_of_their_jids(store: &impl Store) -> Result<
 }
 
 /// The rosters of different accounts are independent.
-pub async fn rosters_are_apart(store: &impl Store) -> Result<(), StoreError> {
+pub async fn rosters_of_different_accounts_are_isolated(
+    store: &impl Store,
+) -> Result<(), StoreError> {
     let romeo = account(store, "romeo@montague.example").await?;
     let juliet = account(store, "juliet@capulet.example").await?;
     update(store, &romeo, 3, vec![put("juliet@capulet.example", 3)]).await?;

@@ -9,7 +9,7 @@ use rookery_telemetry::Registry;
 use rustls::RootCertStore;
 
 #[test]
-fn the_hosts_own_then_a_name_then_a_wildcard_then_the_default() {
+fn selection_prefers_host_certificate_then_exact_name_then_wildcard_then_default() {
     let authority = Authority::new();
     let directory = Directory::new();
     let everything = [
@@ -46,7 +46,7 @@ fn the_hosts_own_then_a_name_then_a_wildcard_then_the_default() {
 }
 
 #[test]
-fn a_host_is_asked_for_by_its_ascii_name() {
+fn sni_matches_the_punycode_name_of_a_host() {
     let authority = Authority::new();
     let directory = Directory::new();
     let default = authority.issue(&["example.net"]);
@@ -58,7 +58,7 @@ fn a_host_is_asked_for_by_its_ascii_name() {
 }
 
 #[test]
-fn without_a_default_the_first_hosts_certificate_stands_in() {
+fn first_host_certificate_is_the_fallback_without_a_default() {
     let authority = Authority::new();
     let directory = Directory::new();
     let first = authority.issue(&["a.example", "unknown.example"]);
@@ -85,7 +85,7 @@ fn refused(config: &Config, host: HostConfig) -> CertificateError {
 }
 
 #[test]
-fn what_is_missing_in_the_configuration_is_named() {
+fn error_names_the_missing_configuration_key() {
     let error = refused(&Config::default(), HostConfig::default());
     assert_eq!(
         error.to_string(),
@@ -102,7 +102,7 @@ fn what_is_missing_in_the_configuration_is_named() {
 }
 
 #[test]
-fn bad_files_are_named_with_what_to_do() {
+fn errors_name_the_bad_file_and_the_problem() {
     let directory = Directory::new();
     let authority = Authority::new();
     let own = directory.put("own", &authority.issue(&["example.net"]));
@@ -162,7 +162,7 @@ fn bad_files_are_named_with_what_to_do() {
 }
 
 #[test]
-fn an_expired_certificate_is_loaded_and_its_time_told() {
+fn expired_certificate_is_loaded_and_its_expiry_reported() {
     let authority = Authority::new();
     let directory = Directory::new();
     let mut params = rcgen::CertificateParams::new(vec!["example.net".to_owned()]).unwrap();

@@ -3,7 +3,9 @@
 use rcgen::{CertificateRevocationListParams, KeyIdMethod, RevokedCertParams, SerialNumber};
 use rustls::version::{TLS12, TLS13};
 
-use super::{Authority, Directory, Issued, client_config, connect, load, run_handshake, xmpp_address};
+use super::{
+    Authority, Directory, Issued, client_config, connect, load, run_handshake, xmpp_address,
+};
 use crate::{Config, HandshakeResult, TlsError, TlsInfo};
 
 struct ClientAuthFixture {
@@ -66,7 +68,7 @@ fn a_verified_certificate_names_its_xmpp_addresses_by_rfc_6120_s13_7_1_4() {
 }
 
 #[test]
-fn other_names_are_no_xmpp_addresses() {
+fn other_subject_alt_names_are_not_xmpp_addresses() {
     let authority = Authority::new();
     let issued = authority.issue(&["example.net"]);
     assert!(crate::xmpp_addresses(issued.der()).is_empty());
@@ -88,7 +90,7 @@ fn a_certificate_of_another_authority_ends_the_handshake_by_rfc_6120_s13_7_2_2_1
 }
 
 #[test]
-fn a_certificate_authority_is_no_client_by_rfc_6120_s13_7_1_1() {
+fn ca_certificate_is_rejected_as_a_client_certificate_by_rfc_6120_s13_7_1_1() {
     let fixture = ClientAuthFixture::new();
     let mut params = fixture.clients.params.clone();
     params

@@ -60,7 +60,7 @@ fn assert_warning(findings: &[Finding], words: &str) {
 }
 
 #[test]
-fn a_certificate_that_no_client_accepts_now_is_told() {
+fn expired_or_not_yet_valid_certificate_causes_a_warning() {
     let root = Authority::new();
     let mut old = params(&["example.net"]);
     old.not_after = date_time_ymd(2020, 1, 1);
@@ -77,7 +77,7 @@ fn a_certificate_that_no_client_accepts_now_is_told() {
 }
 
 #[test]
-fn a_certificate_for_others_is_told_with_the_host() {
+fn certificate_for_other_hosts_causes_a_warning() {
     let root = Authority::new();
     let others = root.issue(&["example.org", "www.example.net"]);
     let words = "is issued for example.org, www.example.net, not for example.net";
@@ -90,7 +90,7 @@ fn a_certificate_for_others_is_told_with_the_host() {
 }
 
 #[test]
-fn a_certificate_of_version_1_works_and_is_told() {
+fn x509_version_1_certificate_loads_with_a_warning() {
     let directory = Directory::new();
     let both = directory.write("both.pem", include_str!("../../fixtures/version1.pem"));
     let config = Config {
@@ -104,17 +104,13 @@ fn a_certificate_of_version_1_works_and_is_told() {
 }
 
 #[test]
-fn a_chain_with_a_gap_is_told() {
+fn missing_intermediate_causes_a_warning() {
     let root = Authority::new();
     let (middle, certificate) = intermediate(&root);
     let own = issue_like_public_ca(&middle);
     let words = "lacks the certificate of CN=Intermediate";
     assert_warning(&found(&own, &[]), words);
-    assert_eq!(
-        found(&own, &[&certificate]),
-        [],
-        "the root may be omitted"
-    );
+    assert_eq!(found(&own, &[&certificate]), [], "the root may be omitted");
     // The CA is not public, but the root in the file did not sign the certificate, so an intermediate is missing.
     assert_warning(
         &found(&middle.issue(&["example.net"]), &[&root.pem()]),
@@ -123,7 +119,7 @@ fn a_chain_with_a_gap_is_told() {
 }
 
 #[test]
-fn private_authorities_and_certificates_signed_by_themselves_are_no_fault() {
+fn private_ca_and_self_signed_certificates_cause_no_definite_warning() {
     let root = Authority::new();
     let (middle, certificate) = intermediate(&root);
     let own = middle.issue(&["example.net"]);
@@ -145,7 +141,7 @@ fn private_authorities_and_certificates_signed_by_themselves_are_no_fault() {
 }
 
 #[test]
-fn a_node_that_the_others_would_refuse_is_told() {
+fn node_certificate_that_peers_would_reject_causes_a_warning() {
     let (root, other) = (Authority::new(), Authority::new());
     let (middle, certificate) = intermediate(&root);
     let directory = Directory::new();

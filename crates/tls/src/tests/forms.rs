@@ -80,7 +80,7 @@ fn pem_variants(text: &str) -> Vec<(&'static str, Vec<u8>)> {
 }
 
 #[test]
-fn what_happens_to_files_on_their_way_does_no_harm() {
+fn pem_files_survive_encoding_and_line_ending_changes() {
     let made = Fullchain::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let right = make(&chain, &key).unwrap().certified.cert.clone();
@@ -121,7 +121,7 @@ fn instead(made: Result<CertifiedChain, CertificateError>) -> (ActualContent, St
 }
 
 #[test]
-fn a_file_that_cannot_be_used_is_told_with_what_to_do() {
+fn unusable_file_error_suggests_a_fix() {
     let made = Fullchain::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let der = made.own.certificate.der().to_vec();
@@ -174,7 +174,7 @@ fn a_file_that_cannot_be_used_is_told_with_what_to_do() {
 }
 
 #[test]
-fn a_key_without_its_certificate_is_told_so() {
+fn key_without_a_matching_certificate_is_a_key_mismatch() {
     let made = Fullchain::new();
     let others = made.chain[1..].concat();
     for chain in [others, Fullchain::new().chain.concat()] {
@@ -196,7 +196,7 @@ fn leaks(text: &str, secret: &str) -> bool {
 }
 
 #[test]
-fn nothing_of_a_key_is_told_however_it_is_broken() {
+fn errors_never_leak_private_key_material() {
     let made = Fullchain::new();
     let (chain, key) = (made.chain.concat(), made.key());
     let secret: String = key.lines().filter(|line| !line.starts_with('-')).collect();
@@ -226,7 +226,10 @@ fn nothing_of_a_key_is_told_however_it_is_broken() {
         ] {
             let Err(error) = made else { continue };
             let message = format!("{error} {error:?}");
-            assert!(!leaks(&message, &secret), "{broken}\nis reported as\n{message}");
+            assert!(
+                !leaks(&message, &secret),
+                "{broken}\nis reported as\n{message}"
+            );
         }
     }
     assert!(leaks(

@@ -7,7 +7,9 @@ use bytes::BytesMut;
 use rustls::version::{TLS12, TLS13};
 use sha2::{Digest, Sha256};
 
-use super::{Authority, Directory, client_config, connect, load, run_handshake, to_client, to_session};
+use super::{
+    Authority, Directory, client_config, connect, load, run_handshake, to_client, to_session,
+};
 use crate::{Acceptor, Config, HandshakeResult, MinimumVersion, TlsError, TlsSession};
 
 fn served(authority: &Authority, alpn: &[&str]) -> Acceptor {
@@ -24,7 +26,7 @@ fn served_with(authority: &Authority, alpn: &[&str], min_version: MinimumVersion
 }
 
 #[test]
-fn everything_can_move_between_threads() {
+fn public_types_are_thread_safe() {
     fn movable<T: Send + 'static>() {}
     fn shared<T: Send + Sync + 'static>() {}
     movable::<TlsSession>();
@@ -65,7 +67,7 @@ fn tls_1_2_and_1_3_carry_data_both_ways() {
 }
 
 #[test]
-fn the_suite_that_every_peer_speaks_comes_first_by_rfc_8446_s9_1() {
+fn mandatory_cipher_suite_is_preferred_by_rfc_8446_s9_1() {
     let authority = Authority::new();
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
@@ -75,7 +77,7 @@ fn the_suite_that_every_peer_speaks_comes_first_by_rfc_8446_s9_1() {
 }
 
 #[test]
-fn bytes_may_come_one_by_one() {
+fn handshake_completes_with_one_byte_per_read() {
     let authority = Authority::new();
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
@@ -96,7 +98,7 @@ fn bytes_may_come_one_by_one() {
 }
 
 #[test]
-fn many_records_in_one_read_come_out_whole() {
+fn many_records_in_one_read_are_all_decrypted() {
     let authority = Authority::new();
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
@@ -143,7 +145,7 @@ fn bytes_that_are_not_tls_are_answered_with_an_alert() {
 }
 
 #[test]
-fn a_client_that_does_not_trust_us_counts_as_certificate() {
+fn client_that_rejects_our_certificate_counts_as_a_certificate_failure() {
     let stranger = Authority::new();
     let config = client_config(stranger.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
@@ -167,7 +169,7 @@ fn direct_tls_agrees_on_xmpp_client_by_xep_0368_s3_rule_8() {
 }
 
 #[test]
-fn a_client_without_alpn_is_welcome_by_xep_0368_s3_rule_7() {
+fn client_without_alpn_is_accepted_by_xep_0368_s3_rule_7() {
     let authority = Authority::new();
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");
@@ -177,7 +179,7 @@ fn a_client_without_alpn_is_welcome_by_xep_0368_s3_rule_7() {
 }
 
 #[test]
-fn a_client_of_another_protocol_is_refused() {
+fn client_with_another_alpn_protocol_is_rejected() {
     let authority = Authority::new();
     let mut config = client_config(authority.roots(), &[&TLS13], None);
     config.alpn_protocols = vec![b"h2".to_vec()];
@@ -243,7 +245,7 @@ fn sessions_are_resumed_by_ticket() {
 }
 
 #[test]
-fn tickets_of_rfc_8446_s4_6_1_travel_with_the_first_thing_that_is_said() {
+fn tickets_of_rfc_8446_s4_6_1_are_sent_with_the_first_application_data() {
     let authority = Authority::new();
     let acceptor = served(&authority, &[]);
     for version in [&TLS12, &TLS13] {
@@ -268,7 +270,7 @@ fn tickets_of_rfc_8446_s4_6_1_travel_with_the_first_thing_that_is_said() {
 }
 
 #[test]
-fn close_notify_is_told_from_a_cut_connection() {
+fn close_notify_is_distinguished_from_a_dropped_connection() {
     let authority = Authority::new();
     let config = client_config(authority.roots(), &[&TLS13], None);
     let mut client = connect(config, "example.net");

@@ -26,7 +26,7 @@ proptest! {
     }
 
     #[test]
-    fn a_record_that_was_tampered_with_gives_nothing_by_rfc_8446_s5_2(at in any::<prop::sample::Index>(), flip in 1_u8..) {
+    fn tampered_record_yields_no_plaintext_by_rfc_8446_s5_2(at in any::<prop::sample::Index>(), flip in 1_u8..) {
         use std::io::Write;
 
         let (authority, acceptor) = served();
@@ -49,7 +49,7 @@ proptest! {
     }
 
     #[test]
-    fn certificates_may_hold_any_bytes(at in any::<prop::sample::Index>(), to in any::<u8>()) {
+    fn corrupt_certificates_do_not_panic_the_parsers(at in any::<prop::sample::Index>(), to in any::<u8>()) {
         let authority = Authority::new();
         let mut params = rcgen::CertificateParams::default();
         params.subject_alt_names.push(xmpp_address("juliet@example.net"));

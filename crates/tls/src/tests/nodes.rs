@@ -77,7 +77,7 @@ async fn a_certificate_of_another_authority_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn a_certificate_of_the_same_authority_for_something_else_is_refused() {
+async fn certificate_from_the_same_ca_for_another_cluster_is_rejected() {
     let authority = Authority::new();
     let directory = Directory::new();
     let mut config = files(
@@ -102,7 +102,7 @@ async fn a_certificate_of_the_same_authority_for_something_else_is_refused() {
 }
 
 #[tokio::test]
-async fn a_new_authority_takes_the_place_of_the_old_one_without_a_restart() {
+async fn cluster_ca_can_be_rotated_without_a_restart() {
     let (old, new) = (Authority::new(), Authority::new());
     let directory = Directory::new();
     let config = files(&directory, &old.issue(&[CLUSTER]), &[&old]);
@@ -124,7 +124,7 @@ async fn a_new_authority_takes_the_place_of_the_old_one_without_a_restart() {
 }
 
 #[test]
-fn files_that_are_left_out_are_named() {
+fn error_names_the_missing_cluster_tls_setting() {
     assert!(NodeTls::load(&NodeConfig::default()).unwrap().is_none());
     let config = NodeConfig {
         ca: Some("ca.pem".into()),

@@ -56,7 +56,7 @@ impl SecretVolume {
 }
 
 #[test]
-fn the_swap_of_a_kubernetes_volume_is_seen() {
+fn kubernetes_volume_update_is_detected() {
     let authority = Authority::new();
     let mut volume = SecretVolume::new(&authority.issue(&["example.net"]));
     let store = load(&volume.config(), &[]);
@@ -71,7 +71,7 @@ fn the_swap_of_a_kubernetes_volume_is_seen() {
 }
 
 #[test]
-fn sessions_go_on_and_the_same_acceptor_uses_the_new_certificate() {
+fn reload_keeps_open_sessions_and_applies_to_new_ones() {
     let authority = Authority::new();
     let directory = Directory::new();
     let (old, new) = (
@@ -110,7 +110,7 @@ fn sessions_go_on_and_the_same_acceptor_uses_the_new_certificate() {
 }
 
 #[test]
-fn a_bad_pair_keeps_the_old_one_and_is_reported_once() {
+fn failed_reload_keeps_the_old_certificate_and_is_reported_once() {
     let authority = Authority::new();
     let directory = Directory::new();
     let old = authority.issue(&["example.net"]);
@@ -171,7 +171,7 @@ fn a_bad_pair_keeps_the_old_one_and_is_reported_once() {
 }
 
 #[test]
-fn other_files_are_used_from_now_on_unless_they_are_bad() {
+fn newly_configured_files_apply_only_if_valid() {
     let authority = Authority::new();
     let (one, other) = (Directory::new(), Directory::new());
     let (old, new) = (
@@ -189,7 +189,7 @@ fn other_files_are_used_from_now_on_unless_they_are_bad() {
 }
 
 #[test]
-fn other_settings_take_their_series_with_them_and_leave_what_is_bad_between_nodes() {
+fn reconfiguring_drops_stale_series_and_keeps_the_cluster_reload_error() {
     let authority = Authority::new();
     let (directory, of_nodes) = (Directory::new(), Directory::new());
     let issued = authority.issue(&["example.net"]);
@@ -220,7 +220,7 @@ fn other_settings_take_their_series_with_them_and_leave_what_is_bad_between_node
 }
 
 #[test]
-fn one_bad_host_does_not_hold_up_the_others() {
+fn bad_certificate_of_one_host_does_not_block_other_reloads() {
     let authority = Authority::new();
     let directory = Directory::new();
     let config = directory.default(&authority.issue(&["example.net"]));
@@ -243,7 +243,7 @@ fn one_bad_host_does_not_hold_up_the_others() {
 }
 
 #[test]
-fn new_client_authorities_are_taken_into_use() {
+fn client_ca_is_reloaded() {
     let authority = Authority::new();
     let (first, second) = (Authority::new(), Authority::new());
     let directory = Directory::new();
@@ -270,7 +270,7 @@ fn new_client_authorities_are_taken_into_use() {
 }
 
 #[tokio::test]
-async fn the_watch_reloads_by_itself_and_ends_with_the_drain() {
+async fn watcher_reloads_automatically_and_stops_on_drain() {
     let authority = Authority::new();
     let mut volume = SecretVolume::new(&authority.issue(&["example.net"]));
     let store = load(&volume.config(), &[]);

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_timeout_starts_again_after_every_request_and_spares_handlers() {
+    async fn idle_timeout_restarts_after_each_request_and_excludes_handler_time() {
         assert_eq!(lifetime(async |_| ()).await, 15);
         let held = async |activity: &Activity| activity.handle(sleep(100 * SECOND)).await;
         assert_eq!(lifetime(held).await, 115);

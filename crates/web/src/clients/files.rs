@@ -332,7 +332,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_part_is_read_and_everything_else_is_the_whole_rfc9110_s14() {
+    fn single_byte_range_is_parsed_and_other_ranges_are_ignored_rfc9110_s14() {
         assert_eq!(part("bytes=0-9"), Some(ByteRange::Between(0, 9)));
         assert_eq!(part("bytes=10-"), Some(ByteRange::From(10)));
         assert_eq!(part("bytes=-5"), Some(ByteRange::Last(5)));
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_do_something_in_a_browser_is_saved_and_not_shown() {
+    fn active_content_is_served_as_an_attachment() {
         let described = |name| {
             let mut response = HttpResponse::Ok();
             describe(&mut response, name);

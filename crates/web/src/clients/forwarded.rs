@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_but_a_trusted_proxy_says_who_a_request_is_from_rfc7239_s8_1() {
+    fn forwarded_header_is_honoured_only_from_trusted_proxies_rfc7239_s8_1() {
         let header = forwarded("for=192.0.2.43;proto=https");
         assert_eq!(
             origin("198.51.100.7", header),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_invents_stands_before_what_the_proxy_saw_rfc7239_s8_1() {
+    fn forwarded_entries_forged_by_the_client_are_ignored_rfc7239_s8_1() {
         let header =
             forwarded("for=127.0.0.1, for=192.0.2.43;proto=http, for=10.1.1.1;proto=https");
         assert_eq!(origin("10.0.0.1", header), ("192.0.2.43".to_owned(), false));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_believed_when_the_headers_disagree() {
+    fn conflicting_forwarding_headers_are_ignored() {
         let headers = |forwarded| Headers {
             forwarded,
             forwarded_for: "192.0.2.1",
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn the_older_headers_say_the_same() {
+    fn x_forwarded_headers_are_supported() {
         let headers = Headers {
             forwarded_for: "203.0.113.9, 192.0.2.43, 10.1.1.1",
             forwarded_proto: "https",

@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_policy_names_only_this_server_and_its_upload_origins() {
+    fn content_security_policy_allows_only_this_server_and_its_upload_origins() {
         let urls = [
             "https://files.example/chat",
             "https://files.example:443",
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn the_client_is_there_with_all_that_the_page_names() {
+    fn every_asset_that_the_page_references_is_bundled() {
         for named in INDEX
             .split('"')
             .filter_map(|part| part.strip_prefix("converse/"))

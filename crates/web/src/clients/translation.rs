@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn each_element_can_be_read_by_itself_rfc7395_s3_3_3() {
+    fn each_element_is_a_standalone_xml_document_rfc7395_s3_3_3() {
         let written = "<stream:features><bind xmlns='urn:b'/></stream:features><message to=\"a>'\"><body>xmlns=</body></message>\
             <a xmlns='urn:xmpp:sm:3' h='1'/> <iq><stream:x/></iq></stream:stream>";
         let found = pieces(written);
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn open_is_the_header_of_a_stream_rfc7395_s3_4() {
+    fn open_element_becomes_a_stream_header_rfc7395_s3_4() {
         let open = "<?xml version='1.0'?>\n<open xmlns='urn:ietf:params:xml:ns:xmpp-framing' to='a.example' version='1.0' xml:lang='de'/>";
         let Message::Open(header) = Message::read(open) else {
             panic!()
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_declaration_and_surrounding_white_space_belong_to_a_document() {
+    fn xml_declaration_and_surrounding_white_space_are_stripped() {
         let open = "<open xmlns='urn:ietf:params:xml:ns:xmpp-framing'/>";
         let close = "<close xmlns='urn:ietf:params:xml:ns:xmpp-framing'/>";
         for before in [
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn open_in_another_namespace_is_a_header_in_it_rfc7395_s3_3_2() {
+    fn open_element_in_a_wrong_namespace_keeps_it_in_the_header_rfc7395_s3_3_2() {
         let Message::Open(header) = Message::read("<open xmlns=\"urn:'x\" to='a'/>") else {
             panic!()
         };
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_an_element_of_the_stream() {
+    fn messages_other_than_open_and_close_are_stream_elements() {
         let close = "<f:close xmlns:f='urn:ietf:params:xml:ns:xmpp-framing'/>";
         assert_eq!(Message::read(close), Message::Close);
         for text in [

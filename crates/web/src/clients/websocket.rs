@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_stream_may_begin_within_what_the_server_writes_rfc7395_s3_7() {
+    fn stream_may_restart_in_the_middle_of_one_write_rfc7395_s3_7() {
         let mut socket = WebSocket::new(1000, BytesMut::new());
         let mut out = BytesMut::new();
         receive(&mut socket, &frames([Out::Text(OPEN.into())]));
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_allowed_ends_the_connection_with_its_code_rfc6455_s7_4_1() {
+    fn protocol_violations_close_with_the_matching_status_code_rfc6455_s7_4_1() {
         let long = "x".repeat(200);
         let half = Bytes::from("x".repeat(60));
         let of = |messages: Vec<Out>| {

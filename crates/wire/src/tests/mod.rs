@@ -458,7 +458,7 @@ fn traces(lines: &mut GoldenChecker) {
 }
 
 #[test]
-fn every_message_is_written_and_read_as_it_was() {
+fn every_message_matches_its_golden_bytes() {
     let mut lines = GoldenChecker {
         golden: GOLDEN.lines(),
         written: String::new(),
@@ -480,7 +480,7 @@ fn every_message_is_written_and_read_as_it_was() {
 }
 
 #[test]
-fn every_message_that_is_defined_has_a_line() {
+fn every_proto_message_has_a_golden_line() {
     let defined = DEFINITIONS.iter().flat_map(|file| file.lines());
     let defined = defined.filter_map(|line| line.strip_prefix("message ")?.split(' ').next());
     let written = GOLDEN.lines().filter_map(|line| line.split(' ').next());

@@ -13,7 +13,7 @@ fn written(element: &Element, default_namespace: &str) -> String {
 
 proptest! {
     #[test]
-    fn what_is_written_reads_as_the_same_tree(element in documents::element(), client in any::<bool>()) {
+    fn serialised_tree_parses_to_the_same_tree(element in documents::element(), client in any::<bool>()) {
         let default = if client { CLIENT } else { "" };
         let namespaces = StreamNamespaces::with_default(default);
         let limits = Limits { max_name_bytes: usize::MAX, ..Limits::default() };
@@ -25,7 +25,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_and_written_reads_the_same_again(document in documents::document()) {
+    fn parsed_document_round_trips(document in documents::document()) {
         if let Ok(element) = Element::parse_str(&document) {
             prop_assert_eq!(Element::parse_str(&written(&element, "")), Ok(element));
         }
@@ -51,7 +51,7 @@ fn namespaces_are_declared_where_they_change() {
 }
 
 #[test]
-fn attributes_in_namespaces_bring_their_prefix() {
+fn namespaced_attributes_get_a_prefix_declaration() {
     let element = Element::new("a", "")
         .with_attribute_ns("lang", XML_NAMESPACE, "en")
         .with_attribute_ns("x", "urn:1", "1")
@@ -70,7 +70,7 @@ fn attributes_in_namespaces_bring_their_prefix() {
 }
 
 #[test]
-fn what_xml_forbids_is_replaced_when_it_is_put_in() {
+fn builder_replaces_illegal_names_and_characters() {
     let element = Element::new("1 b:c", "urn:\0 {a}".to_owned())
         .with_attribute("x y", "\u{1}")
         .with_attribute("xmlns", "urn:evil")
@@ -112,7 +112,7 @@ fn text_is_joined_over_children_references_and_cdata() {
 }
 
 #[test]
-fn children_are_found_kept_and_taken() {
+fn children_can_be_looked_up_filtered_and_taken() {
     let mut element = Element::parse_str("<a>1<b/>2<b xmlns='urn:b' n='2'/>3<c/></a>").unwrap();
     assert_eq!(element.children().count(), 3);
     assert_eq!(
@@ -142,7 +142,7 @@ fn attributes_are_replaced_and_removed() {
 }
 
 #[test]
-fn deep_trees_neither_overflow_nor_pass() {
+fn deep_nesting_is_rejected_without_a_stack_overflow() {
     let limits = Limits {
         max_depth: usize::MAX,
         max_stanza_bytes: usize::MAX,

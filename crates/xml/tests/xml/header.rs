@@ -10,7 +10,7 @@ fn read(text: &str) -> Result<Header, XmlError> {
 }
 
 #[test]
-fn header_tells_name_attributes_and_namespaces() {
+fn header_exposes_its_name_attributes_and_namespaces() {
     let header = read(&format!("<?xml version='1.0'?>\n{TAG}")).unwrap();
     assert_eq!((&*header.prefix, &*header.name), ("stream", "stream"));
     assert_eq!(header.namespace, "http://etherx.jabber.org/streams");
@@ -101,7 +101,7 @@ fn header_is_exactly_one_start_tag() {
 }
 
 #[test]
-fn header_keeps_within_the_limits() {
+fn header_that_exceeds_a_limit_is_rejected() {
     let many = |n: usize| {
         (0..n)
             .map(|i| format!(" xmlns:p{i}='urn:p'"))

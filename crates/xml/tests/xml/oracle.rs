@@ -131,18 +131,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn mutilated_documents_are_judged_as_rxml_judges_them(document in documents::mutated()) {
+    fn parser_agrees_with_rxml_on_mutated_documents(document in documents::mutated()) {
         prop_assert_eq!(compare(&document), Ok(()));
     }
 
     #[test]
-    fn what_we_write_rxml_accepts(element in documents::element()) {
+    fn rxml_accepts_our_serialised_output(element in documents::element()) {
         prop_assert!(rxml_parse(&element.to_bytes("")).is_some());
     }
 }
 
 #[test]
-fn nasty_documents_are_judged_as_rxml_judges_them() {
+fn parser_agrees_with_rxml_on_edge_cases() {
     let wrong: Vec<String> = EDGE_CASES
         .iter()
         .filter_map(|document| compare(document.as_bytes()).err())

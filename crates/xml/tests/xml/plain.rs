@@ -79,7 +79,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2000))]
 
     #[test]
-    fn what_is_written_again_says_the_same_and_stays(document in documents::document()) {
+    fn normalisation_preserves_content_and_is_idempotent(document in documents::document()) {
         if let Some(written) = normalise(&document) {
             prop_assert_eq!(canonical(&written), canonical(&document));
             prop_assert!(!is_unusual(&written), "{}", written);
@@ -89,7 +89,7 @@ proptest! {
 }
 
 #[test]
-fn rare_forms_are_written_as_most_servers_write_them() {
+fn unusual_syntax_is_normalised() {
     for (rare, plain) in [
         ("<a><![CDATA[<b> & ]]></a>", "<a>&lt;b&gt; &amp; </a>"),
         ("<a>]]<![CDATA[>]]></a>", "<a>]]&gt;</a>"),
@@ -125,7 +125,7 @@ fn rare_forms_are_written_as_most_servers_write_them() {
 }
 
 #[test]
-fn what_many_write_is_usual() {
+fn common_syntax_is_not_flagged_as_unusual() {
     for usual in [
         "<a/>",
         "<a></a>",

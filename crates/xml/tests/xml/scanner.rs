@@ -66,7 +66,7 @@ fn stream(parts: &[&[u8]]) -> Vec<u8> {
 
 proptest! {
     #[test]
-    fn frames_do_not_depend_on_how_the_bytes_are_cut(
+    fn frames_do_not_depend_on_how_the_input_is_split(
         stanzas in vec(documents::mutated(), 1..4),
         cuts in vec(any::<Index>(), 0..12),
         max in prop_oneof![Just(1 << 20), 40..400_usize],
@@ -85,7 +85,7 @@ proptest! {
     }
 
     #[test]
-    fn every_stanza_that_reads_well_is_framed_exactly(stanza in documents::mutated()) {
+    fn every_well_formed_stanza_is_framed_exactly(stanza in documents::mutated()) {
         let limits = Limits::default();
         if Element::parse(&stanza, &StreamNamespaces::default(), &limits).is_ok() {
             let (found, error) = frames([stream(&[&stanza, b" ", &stanza]).as_slice()], &limits);
@@ -102,7 +102,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_at_all_are_borne(bytes in vec(any::<u8>(), 0..200), after in any::<bool>()) {
+    fn random_bytes_scan_the_same_whole_or_bytewise(bytes in vec(any::<u8>(), 0..200), after in any::<bool>()) {
         let limits = Limits { max_stanza_bytes: 100, ..Limits::default() };
         let header = if after { HEADER } else { "" };
         let limits = Limits { max_stanza_bytes: HEADER.len().max(limits.max_stanza_bytes), ..limits };
@@ -112,7 +112,7 @@ proptest! {
 }
 
 #[test]
-fn a_stream_is_header_stanzas_white_space_and_end() {
+fn stream_splits_into_header_stanza_white_space_and_end_frames() {
     let text = format!(
         "\n{HEADER}\r\n<a b='>' c=\"/>'\"/><m><m></m>\n<![CDATA[</m>]]]>]]></m> </stream:stream >\n"
     );
@@ -154,7 +154,7 @@ fn a_restarted_stream_begins_with_a_header_again_s4_3_3() {
 }
 
 #[test]
-fn an_end_tag_of_another_element_is_refused_as_soon_as_it_shows_s4_9_3_13() {
+fn mismatched_end_tag_is_rejected_immediately_s4_9_3_13() {
     let mut scanner = Scanner::new(&Limits::default());
     scanner.scan(HEADER.as_bytes()).unwrap();
     let refused = scanner.scan(b"<message><body>No closing tag!</message>");
@@ -165,7 +165,7 @@ fn an_end_tag_of_another_element_is_refused_as_soon_as_it_shows_s4_9_3_13() {
 }
 
 #[test]
-fn restricted_xml_is_refused_as_soon_as_it_shows_s11_1() {
+fn restricted_xml_is_rejected_immediately_s11_1() {
     for restricted in [
         "<!--",
         "<!D",
@@ -197,7 +197,7 @@ fn restricted_xml_is_refused_as_soon_as_it_shows_s11_1() {
 }
 
 #[test]
-fn what_only_looks_like_a_declaration_is_not_well_formed_s11_3() {
+fn malformed_markup_declaration_is_not_well_formed_s11_3() {
     for ill_formed in [
         "<!>",
         "<!-x",
@@ -215,19 +215,23 @@ fn what_only_looks_like_a_declaration_is_not_well_formed_s11_3() {
 }
 
 #[test]
-fn an_empty_element_is_no_header_s4_9_3_1() {
+fn self_closing_element_is_not_a_stream_header_s4_9_3_1() {
     assert_eq!(scan("<iq/>").1, Some(XmlError::EmptyStream));
 }
 
 #[test]
 fn text_between_stanzas_is_refused_s11_7() {
     for text in ["x", "&amp;", " x", "<a/>x", "]", "\u{FEFF}", "<![CDATA["] {
-        assert_eq!(scan_error(text), Some(XmlError::TextBetweenStanzas), "{text}");
+        assert_eq!(
+            scan_error(text),
+            Some(XmlError::TextBetweenStanzas),
+            "{text}"
+        );
     }
 }
 
 #[test]
-fn what_no_stream_can_begin_with_is_refused() {
+fn invalid_stream_start_is_rejected() {
     for text in [
         "GET / HTTP/1.1\r\n",
         "x",
@@ -247,7 +251,7 @@ fn what_no_stream_can_begin_with_is_refused() {
 }
 
 #[test]
-fn utf_16_is_told_by_its_first_bytes_s11_6() {
+fn utf_16_is_detected_from_the_first_bytes_s11_6() {
     for bytes in [&b"\xFE\xFF"[..], b"\xFF\xFE", b"<\0", b"\0<"] {
         let (found, error) = frames([bytes], &Limits::default());
         assert_eq!(
@@ -276,7 +280,7 @@ fn the_end_tag_of_the_stream_must_match_and_ends_it() {
 }
 
 #[test]
-fn nothing_grows_beyond_the_limit_while_its_end_is_awaited() {
+fn unfinished_frame_cannot_exceed_the_size_limit() {
     let limits = Limits {
         max_stanza_bytes: 1000,
         ..Limits::default()
@@ -321,7 +325,7 @@ fn nothing_grows_beyond_the_limit_while_its_end_is_awaited() {
 }
 
 #[test]
-fn depth_is_bounded_while_it_arrives() {
+fn depth_limit_applies_before_the_stanza_is_complete() {
     let limits = Limits {
         max_depth: 3,
         ..Limits::default()
@@ -333,7 +337,7 @@ fn depth_is_bounded_while_it_arrives() {
 }
 
 #[test]
-fn limits_may_grow_once_a_peer_is_known() {
+fn limits_can_be_raised_mid_stream() {
     let small = Limits {
         max_stanza_bytes: 10,
         ..Limits::default()

@@ -62,7 +62,7 @@ fn well_formed_stanzas_pass() {
 }
 
 #[test]
-fn characters_outside_of_production_2_are_refused() {
+fn characters_outside_the_xml_char_production_are_rejected() {
     for bad in [
         "\0", "\u{1}", "\u{8}", "\u{B}", "\u{1F}", "\u{FFFE}", "\u{FFFF}",
     ] {
@@ -77,7 +77,7 @@ fn characters_outside_of_production_2_are_refused() {
 }
 
 #[test]
-fn references_to_what_is_no_character_are_refused() {
+fn invalid_character_references_are_rejected() {
     for bad in [
         "&#0;",
         "&#x1;",
@@ -169,7 +169,7 @@ fn attributes_are_separated_quoted_and_unique() {
 }
 
 #[test]
-fn names_are_names() {
+fn invalid_element_and_attribute_names_are_rejected() {
     not_well_formed(&[
         "<1a/>",
         "<-a/>",
@@ -195,7 +195,7 @@ fn names_are_names() {
 }
 
 #[test]
-fn names_of_the_fifth_edition_alone_are_refused() {
+fn names_allowed_only_by_xml_fifth_edition_are_rejected() {
     not_well_formed(&[
         "<😀/>",
         "<a><b😀/></a>",
@@ -210,7 +210,7 @@ fn names_of_the_fifth_edition_alone_are_refused() {
 }
 
 #[test]
-fn tags_match_and_one_element_is_the_whole() {
+fn input_must_be_exactly_one_element_with_matching_tags() {
     not_well_formed(&[
         "",
         " ",
@@ -283,7 +283,7 @@ fn namespace_well_formedness_is_checked_s11_3() {
 }
 
 #[test]
-fn bytes_are_utf_8_s11_6() {
+fn invalid_utf_8_is_rejected_s11_6() {
     for bad in [
         &b"<a>\xFF</a>"[..],
         b"<a>\xC3</a>",
@@ -330,7 +330,7 @@ fn limits_are_exact() {
 
 /// If the limits allow very many attributes, the duplicate check costs no more than sorting them.
 #[test]
-fn masses_of_attributes_and_declarations_are_checked_fast() {
+fn duplicate_check_scales_to_many_attributes_and_declarations() {
     const MANY: usize = 20_000;
     let limits = Limits {
         max_stanza_bytes: usize::MAX,

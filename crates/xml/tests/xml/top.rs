@@ -17,7 +17,7 @@ fn on_client_stream<R>(stanza: &str, look: impl FnOnce(Top<'_>) -> R) -> R {
 }
 
 #[test]
-fn top_describes_attributes_children_and_content() {
+fn read_top_reports_attributes_children_and_content() {
     let stanza = "<message xmlns:x='urn:x' to='a&amp;b' xml:lang='en' x:y = \"z\">\
          <body>hi</body> <x:c xmlns='urn:d'><deep/></x:c><e xmlns='urn:e'/></message>";
     on_client_stream(stanza, |top| {
@@ -88,7 +88,7 @@ fn empty_elements_have_empty_content() {
 }
 
 #[test]
-fn text_of_its_own_is_told_from_white_space_and_text_inside() {
+fn has_text_ignores_white_space_and_text_in_children() {
     for (stanza, has_text) in [
         ("<message> \r\n<body>hi</body>\t</message>", false),
         ("<message>&#32;<![CDATA[ ]]></message>", false),
@@ -105,7 +105,7 @@ fn text_of_its_own_is_told_from_white_space_and_text_inside() {
 }
 
 #[test]
-fn prefixes_of_the_stream_header_are_named_once() {
+fn prefixes_inherited_from_the_stream_header_are_listed_once() {
     for (stanza, borrowed) in [
         ("<message><h:a h:b='1'/><h:c/></message>", &["h"][..]),
         ("<message h:b='1'><stream:c/></message>", &["h", "stream"]),
@@ -156,7 +156,7 @@ fn content_is_plain_if_its_default_namespace_is_that_of_the_stanza() {
 }
 
 #[test]
-fn stanzas_find_their_namespace_on_a_stream_without_content_namespace_s4_8_2() {
+fn stanza_namespace_resolves_on_a_stream_without_a_content_namespace_s4_8_2() {
     let namespaces = StreamNamespaces::with_default("http://etherx.jabber.org/streams")
         .and_prefix("c", "jabber:client");
     let read = |stanza| read_top(stanza, &namespaces, &Limits::default()).unwrap();

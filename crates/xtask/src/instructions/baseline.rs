@@ -173,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_of_more_than_a_tenth_is_found() {
+    fn regression_above_ten_percent_is_reported() {
         let baseline = recorded(1000, 10);
         assert!(baseline.compare(&costs(1100, 11)).is_empty());
         assert_eq!(baseline.compare(&costs(1101, 10)).len(), 1);
@@ -182,14 +182,14 @@ mod tests {
     }
 
     #[test]
-    fn a_small_case_may_differ_between_processors() {
+    fn small_benchmarks_get_an_absolute_tolerance() {
         let baseline = recorded(570, 0);
         assert!(baseline.compare(&costs(670, 0)).is_empty());
         assert_eq!(baseline.compare(&costs(671, 0)).len(), 1);
     }
 
     #[test]
-    fn cases_without_a_record_and_records_without_a_case_are_found() {
+    fn missing_and_stale_baseline_entries_are_reported() {
         let baseline = recorded(1000, 10);
         assert_eq!(baseline.compare(&BTreeMap::new()).len(), 1);
         let other = BTreeMap::from([("other".to_owned(), costs(1, 1)["scan: a message"])]);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_changed_gets_the_new_reason() {
+    fn only_changed_entries_get_the_new_reason() {
         let mut baseline = recorded(1000, 10);
         assert_eq!(baseline.update(&costs(1050, 10), "noise"), 0);
         assert_eq!(baseline.cost("scan: a message").unwrap().instructions, 1000);

@@ -86,7 +86,7 @@ mod tests {
     use super::number_behind;
 
     #[test]
-    fn numbers_are_read_from_the_reports_of_the_tools() {
+    fn counts_are_parsed_from_callgrind_and_dhat_output() {
         let callgrind = "==7== Events    : Ir\n==7== Collected : 1234567\n==7==\n";
         assert_eq!(number_behind(callgrind, "Collected :"), Some(1_234_567));
         let dhat = " 1,234 bytes in 5,678 blocks";

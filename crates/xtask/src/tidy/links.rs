@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_not_paths_are_left_alone() {
+    fn names_that_are_not_paths_are_ignored() {
         assert_eq!(
             found("`and/or`, `/livez`, `a::b`, `http://a/b.rs`, `rookery serve a/b.toml`"),
             0

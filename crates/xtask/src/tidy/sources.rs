@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_source_starts_with_what_it_is() {
+    fn source_file_must_start_with_a_module_doc_line() {
         assert_eq!(
             found("crates/a/src/b.rs", "//! XEP-0199: XMPP Ping.\n").len(),
             0
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn an_import_for_tests_does_not_end_the_code() {
+    fn cfg_test_import_does_not_start_the_test_section() {
         let text = format!(
             "//! A file.\n#[cfg(test)]\nuse a::b;\n{}",
             "let a = 1;\n".repeat(400)
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn modules_have_telling_names() {
+    fn vague_module_names_are_reported() {
         for text in ["mod utils;", "pub mod types {", "    pub(crate) mod core;"] {
             assert_eq!(
                 found("crates/a/src/b.rs", &format!("//! A.\n{text}\n")).len(),
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_folders_have_telling_names() {
+    fn vague_file_and_folder_names_are_reported() {
         for path in [
             "crates/a/src/utils.rs",
             "crates/common/src/lib.rs",

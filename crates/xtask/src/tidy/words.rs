@@ -77,7 +77,7 @@ mod tests {
     use super::{FOREIGN, LATER, WORKPLACE, check};
 
     #[test]
-    fn words_that_put_off_are_found_alone() {
+    fn deferred_work_markers_match_as_whole_words_only() {
         for word in LATER {
             assert_eq!(
                 check("a.md", &format!("fine\n// {word}: later\n")).len(),
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn words_about_the_workplace_are_found_in_any_case() {
+    fn workplace_references_match_case_insensitively() {
         for word in WORKPLACE {
             assert_eq!(check("a.rs", &format!("see {word}1")).len(), 1, "{word}");
             assert_eq!(
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_of_others_are_left_alone() {
+    fn third_party_texts_are_skipped() {
         for path in FOREIGN {
             assert_eq!(check(path, LATER[0]).len(), 0);
         }

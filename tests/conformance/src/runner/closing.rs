@@ -32,7 +32,9 @@ impl SceneRunner<'_> {
             Action::Disconnect => self.disconnect(name).await,
             Action::LogInAgain => {
                 let ActorRole::Client { local, resource } = self.actor(name)?.role.clone() else {
-                    return Err(StepError::Script("has no resource to log in with".to_owned()));
+                    return Err(StepError::Script(
+                        "has no resource to log in with".to_owned(),
+                    ));
                 };
                 let local = self.names.local(&local);
                 let client = self.log_in(&local, &resource).await?;
@@ -91,9 +93,8 @@ impl SceneRunner<'_> {
         let event = actor.next_event().await;
         actor.take_client();
         match event {
-            Err(StepError::Client(ClientError::Io(_) | ClientError::Xml(_))) | Ok(ActorEvent::Closed) => {
-                Ok(())
-            }
+            Err(StepError::Client(ClientError::Io(_) | ClientError::Xml(_)))
+            | Ok(ActorEvent::Closed) => Ok(()),
             Ok(event) => Err(different("an alert of TLS", &event)),
             Err(cause) => Err(cause),
         }

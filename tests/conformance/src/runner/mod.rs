@@ -1,8 +1,8 @@
 //! Runs the steps of one scene against a server.
 
-mod comparison;
-mod closing;
 mod barrier;
+mod closing;
+mod comparison;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -11,11 +11,11 @@ use rookery_testkit::{Client, ClientError, Server, Trust};
 use rookery_xml::Element;
 
 pub use self::comparison::Difference;
-use crate::actor::{Actor, Disposition, ActorEvent, to_xml};
+use crate::actor::{Actor, ActorEvent, Disposition, to_xml};
 use crate::authorities::ClientAuthorities;
-use crate::expectation;
 use crate::error::{SceneFailure, StepError};
-use crate::scene::{Action, Certificate, MatchMode, ActorRole, Scene, Step};
+use crate::expectation;
+use crate::scene::{Action, ActorRole, Certificate, MatchMode, Scene, Step};
 use crate::template::{self, AccountNames, Variables};
 
 const HOST: &str = "localhost";
@@ -84,9 +84,7 @@ impl<'a> SceneRunner<'a> {
             actor: actor.to_owned(),
             cause,
         };
-        self.barrier()
-            .await
-            .map_err(|cause| failed("all", cause))?;
+        self.barrier().await.map_err(|cause| failed("all", cause))?;
         for name in names {
             self.nothing_unread(&name)
                 .map_err(|cause| failed(&name, cause))?;

@@ -9,11 +9,11 @@ use futures_util::future::{join, join_all};
 use rookery_testkit::{ClientError, Cluster, Network, Options, Server};
 use tokio::time::{Instant, sleep};
 
-use super::recipient::{RecipientKind, receive_messages, receive_rest};
-use super::progress::{SeededRng, EventCounter};
 use super::pair::PairLedger;
+use super::progress::{EventCounter, SeededRng};
+use super::recipient::{RecipientKind, receive_messages, receive_rest};
 use super::sender::send;
-use super::{Round, assert_complete, recipient_name, sender_name, env_number};
+use super::{Round, assert_complete, env_number, recipient_name, sender_name};
 
 /// Time allowed for the other nodes to take over from an unresponsive node, even on a busy machine.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -201,28 +201,28 @@ async fn survives(fault: NodeFault, node: usize) {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_node_of_three_that_dies_for_good() {
+async fn acknowledged_messages_survive_the_loss_of_a_follower() {
     survives(NodeFault::Crash, 2).await;
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_the_leader_when_it_dies_for_good() {
+async fn acknowledged_messages_survive_the_loss_of_the_leader() {
     survives(NodeFault::Crash, 0).await;
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_leader_that_stands_still_for_a_moment() {
+async fn acknowledged_messages_survive_a_short_leader_freeze() {
     survives(NodeFault::Freeze(5), 0).await;
 }
 
 /// Set `LEDGER_FREEZE=60` for a longer freeze.
 #[tokio::test]
-async fn everything_acknowledged_survives_a_leader_that_stands_still_for_too_long() {
+async fn acknowledged_messages_survive_a_long_leader_freeze() {
     survives(NodeFault::Freeze(env_number("LEDGER_FREEZE", 20) as u64), 0).await;
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_other_nodes() {
+async fn acknowledged_messages_survive_a_leader_partitioned_from_its_peers() {
     let (seconds, from_store) = (20, false);
     survives(
         NodeFault::Partition {
@@ -235,7 +235,7 @@ async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_othe
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_store_as_well() {
+async fn acknowledged_messages_survive_a_leader_partitioned_from_peers_and_store() {
     let (seconds, from_store) = (20, true);
     survives(
         NodeFault::Partition {
@@ -249,6 +249,6 @@ async fn everything_acknowledged_survives_a_leader_that_is_cut_off_from_the_stor
 
 /// With `LEDGER_FORMER=/path/to/rookery`, the nodes start on that binary, upgrade to this one, and roll back.
 #[tokio::test]
-async fn everything_acknowledged_survives_a_new_version_on_one_node_after_the_other() {
+async fn acknowledged_messages_survive_a_rolling_upgrade_to_a_new_version() {
     survives(NodeFault::Upgrade, 0).await;
 }

@@ -8,9 +8,9 @@
 //! The default is 200 clients. Set `LEDGER_CLIENTS=400 LEDGER_ROUNDS=50` for more clients and more kills.
 
 mod cluster;
-mod recipient;
-mod progress;
 mod pair;
+mod progress;
+mod recipient;
 mod sender;
 
 use std::cell::{Cell, RefCell};
@@ -20,9 +20,9 @@ use std::time::Duration;
 use futures_util::future::{join, join_all};
 use rookery_testkit::{ClientError, Disk, Options, Server, Survivors, Trust};
 
-use recipient::{RecipientKind, receive_messages, receive_rest};
-use progress::{SeededRng, EventCounter};
 use pair::PairLedger;
+use progress::{EventCounter, SeededRng};
+use recipient::{RecipientKind, receive_messages, receive_rest};
 use sender::send;
 
 /// The faults and the client load of one ledger test.
@@ -261,12 +261,12 @@ fn assert_complete(pairs: &[PairLedger]) -> (u64, u64) {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_kill_9() {
+async fn acknowledged_messages_survive_kill_9() {
     assert_survived_kills(&play(LedgerPlan::default()).await);
 }
 
 #[tokio::test]
-async fn everything_survives_an_orderly_end_and_streams_go_on() {
+async fn messages_and_streams_survive_a_graceful_restart() {
     let plan = LedgerPlan {
         signal: "TERM",
         ..LedgerPlan::default()
@@ -277,7 +277,7 @@ async fn everything_survives_an_orderly_end_and_streams_go_on() {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_loss_of_power() {
+async fn acknowledged_messages_survive_power_loss() {
     let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap()),
         ..LedgerPlan::default()
@@ -286,7 +286,7 @@ async fn everything_acknowledged_survives_a_loss_of_power() {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_a_loss_of_power_without_an_archive() {
+async fn acknowledged_messages_survive_power_loss_without_an_archive() {
     let plan = LedgerPlan {
         extra: "[archive]\nenabled = false\n",
         disk: Some(Disk::new().unwrap()),
@@ -296,7 +296,7 @@ async fn everything_acknowledged_survives_a_loss_of_power_without_an_archive() {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_on_a_slow_disk() {
+async fn acknowledged_messages_survive_on_a_slow_disk() {
     let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap().slow(Duration::from_millis(50))),
         ..LedgerPlan::small()
@@ -305,7 +305,7 @@ async fn everything_acknowledged_survives_on_a_slow_disk() {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_on_a_disk_that_is_full_for_a_while() {
+async fn acknowledged_messages_survive_a_temporarily_full_disk() {
     let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap()),
         is_full_for_a_while: true,
@@ -318,7 +318,7 @@ async fn everything_acknowledged_survives_on_a_disk_that_is_full_for_a_while() {
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_when_connections_break_all_the_time() {
+async fn acknowledged_messages_survive_frequent_disconnects() {
     let plan = LedgerPlan {
         disk: Some(Disk::new().unwrap()),
         cut_every: 8,
@@ -328,7 +328,7 @@ async fn everything_acknowledged_survives_when_connections_break_all_the_time() 
 }
 
 #[tokio::test]
-async fn everything_acknowledged_survives_friends_who_never_acknowledge() {
+async fn acknowledged_messages_reach_recipients_that_never_acknowledge() {
     let plan = LedgerPlan {
         kind: |_| RecipientKind::NeverAcks,
         disk: Some(Disk::new().unwrap()),
@@ -338,7 +338,7 @@ async fn everything_acknowledged_survives_friends_who_never_acknowledge() {
 }
 
 #[tokio::test]
-async fn on_a_disk_that_does_not_sync_the_ledger_does_not_add_up() {
+async fn the_ledger_detects_message_loss_on_a_disk_that_does_not_sync() {
     let plan = LedgerPlan {
         rounds: 3,
         disk: Some(Disk::new().unwrap().lying("messages")),

@@ -85,7 +85,8 @@ impl PairLedger {
         if !id.is_empty()
             && let Some(other) = self.numbers.insert(id.clone(), number)
         {
-            self.violations.push(format!("{other} and {number} are {id}"));
+            self.violations
+                .push(format!("{other} and {number} are {id}"));
         }
         if let Some(last) = self.received.last().filter(|last| **last > number) {
             let before = self.ids.get(last);

@@ -49,7 +49,8 @@ impl EventCounter {
 
     /// Waits for this many more events, or until the target is reached.
     pub(super) async fn wait_for_more(&self, events: u64) {
-        self.wait_until(self.end.min(self.count.get() + events)).await;
+        self.wait_until(self.end.min(self.count.get() + events))
+            .await;
     }
 
     async fn wait_until(&self, count: u64) {

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use rookery_testkit::{Client, ClientError, Received, Server};
 use rookery_xml::Element;
 
-use super::progress::SeededRng;
 use super::pair::PairLedger;
+use super::progress::SeededRng;
 use super::{Round, recipient_name};
-use crate::managed::{SmClient, ResumeOutcome, SM};
+use crate::managed::{ResumeOutcome, SM, SmClient};
 
 /// How a recipient acknowledges and reconnects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,7 +48,9 @@ pub(super) async fn receive_messages(
     rng: SeededRng,
 ) -> Result<(), ClientError> {
     match (round.kind)(index) {
-        RecipientKind::Plain | RecipientKind::Intermittent => receive_plain(round, index, pair, rng).await,
+        RecipientKind::Plain | RecipientKind::Intermittent => {
+            receive_plain(round, index, pair, rng).await
+        }
         kind => receive_managed(round, index, pair, rng, kind).await,
     }
 }

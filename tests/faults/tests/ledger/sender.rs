@@ -4,10 +4,10 @@ use std::cell::RefCell;
 
 use rookery_testkit::{Client, ClientError};
 
-use super::progress::SeededRng;
 use super::pair::{PairLedger, SenderWindow};
+use super::progress::SeededRng;
 use super::{Round, recipient_jid, sender_name};
-use crate::managed::{SmClient, ResumeOutcome, SM, count};
+use crate::managed::{ResumeOutcome, SM, SmClient, count};
 use crate::support::text;
 
 /// Maximum number of unacknowledged messages for each sender.
@@ -104,20 +104,18 @@ impl<'a> Sender<'a> {
         let mut window = SenderWindow::default();
         let managed = match former {
             None => SmClient::log_in(server, trust, &name).await?,
-            Some((former, before)) => {
-                match SmClient::resume(server, trust, &name, former).await? {
-                    ResumeOutcome::NewSession(managed) => {
-                        pair.borrow_mut().failed += 1;
-                        managed
-                    }
-                    ResumeOutcome::Resumed(managed, count) => {
-                        window = before;
-                        round.record_resumption(pair);
-                        window.settle(count);
-                        managed
-                    }
+            Some((former, before)) => match SmClient::resume(server, trust, &name, former).await? {
+                ResumeOutcome::NewSession(managed) => {
+                    pair.borrow_mut().failed += 1;
+                    managed
                 }
-            }
+                ResumeOutcome::Resumed(managed, count) => {
+                    window = before;
+                    round.record_resumption(pair);
+                    window.settle(count);
+                    managed
+                }
+            },
         };
         let mut sender = Self {
             round,

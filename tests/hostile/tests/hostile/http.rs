@@ -75,7 +75,7 @@ impl HttpFixture {
 }
 
 #[tokio::test]
-async fn upload_that_breaks_off_leaves_nothing_behind() {
+async fn an_interrupted_upload_leaves_no_file() {
     let mut fixture = HttpFixture::start().await;
     for (size, is_reset) in [(500_000, false), (900_000, false), (700_000, true)] {
         let (put, get) = fixture.slot("half.png", size).await;
@@ -101,7 +101,7 @@ async fn upload_that_breaks_off_leaves_nothing_behind() {
 }
 
 #[tokio::test]
-async fn slot_is_for_one_file_as_it_was_announced_xep_0363() {
+async fn a_slot_accepts_one_file_of_the_announced_size_and_type_xep_0363() {
     let mut fixture = HttpFixture::start().await;
     let (put, get) = fixture.slot("a.png", 5).await;
     assert_eq!(fixture.put(&put, b"too long").await.status, 400);
@@ -140,7 +140,7 @@ async fn slot_is_for_one_file_as_it_was_announced_xep_0363() {
 }
 
 #[tokio::test]
-async fn file_that_could_run_in_a_browser_is_saved_and_its_name_stays_text() {
+async fn an_html_upload_is_served_as_an_attachment_with_an_escaped_name() {
     let mut fixture = HttpFixture::start().await;
     let (put, get) = fixture.slot("x&quot;; filename=&quot;y.html", 8).await;
     assert_eq!(fixture.put(&put, b"<script>").await.status, 201);
@@ -160,7 +160,7 @@ async fn file_that_could_run_in_a_browser_is_saved_and_its_name_stays_text() {
 }
 
 #[tokio::test]
-async fn whoever_asks_for_many_slots_has_no_more_room_for_it() {
+async fn multiple_slots_do_not_bypass_the_upload_quota() {
     let mut fixture = HttpFixture::start().await;
     let slots = [
         fixture.slot("a.png", 600_000).await,
@@ -172,7 +172,7 @@ async fn whoever_asks_for_many_slots_has_no_more_room_for_it() {
 }
 
 #[tokio::test]
-async fn no_path_leads_out_of_the_files() {
+async fn path_traversal_gets_404() {
     let fixture = HttpFixture::start().await;
     for path in [
         "/upload/../secret",
@@ -187,7 +187,7 @@ async fn no_path_leads_out_of_the_files() {
 }
 
 #[tokio::test]
-async fn request_that_could_be_read_in_two_ways_is_refused_rfc9112_s6_3() {
+async fn a_request_with_ambiguous_length_is_refused_rfc9112_s6_3() {
     let fixture = HttpFixture::start().await;
     let rest = "0\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: x\r\n\r\n";
     for headers in [
@@ -209,7 +209,7 @@ async fn request_that_could_be_read_in_two_ways_is_refused_rfc9112_s6_3() {
 }
 
 #[tokio::test]
-async fn whoever_says_nothing_is_not_waited_for() {
+async fn an_incomplete_request_times_out() {
     let fixture = HttpFixture::start().await;
     let mut socket = TcpStream::connect(fixture.server.http).await.unwrap();
     socket.write_all(b"GET / HTTP/1.1\r\nHost: ").await.unwrap();
@@ -219,7 +219,7 @@ async fn whoever_says_nothing_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn request_that_is_too_large_ends_its_session_and_scripts_can_read_why() {
+async fn an_oversized_bosh_request_gets_terminate_with_a_cors_header() {
     let fixture = HttpFixture::start().await;
     let body = vec![b' '; 2 << 20];
     let answer = http::request(fixture.server.http, ("POST", "/http-bind"), "", &body);
@@ -229,7 +229,7 @@ async fn request_that_is_too_large_ends_its_session_and_scripts_can_read_why() {
 }
 
 #[tokio::test]
-async fn the_page_is_there_for_those_who_only_look() {
+async fn the_index_page_answers_head_requests() {
     let fixture = HttpFixture::start().await;
     let page = http::request(fixture.server.http, ("HEAD", "/"), "", b"");
     let page = page.await.unwrap();
@@ -253,7 +253,7 @@ async fn a_websocket_opens_with_and_without_a_trailing_slash() {
 }
 
 #[tokio::test]
-async fn whoever_wants_no_http_has_none() {
+async fn an_empty_address_disables_the_http_listener() {
     let none = ("ROOKERY_LISTENER_HTTP_ADDRESS".to_owned(), String::new());
     let options = Options {
         environment: vec![none],

@@ -43,7 +43,7 @@ async fn status(socket: &mut TcpStream, headers: &str) -> Option<u16> {
 }
 
 #[tokio::test]
-async fn an_address_holds_few_connections_and_none_for_long() {
+async fn unauthenticated_connections_are_limited_per_address_and_time_out() {
     let server = start(&[("LIMITS_UNAUTHENTICATED_PER_ADDRESS", "2")]).await;
     let mut held = [connect(&server, 2).await, connect(&server, 2).await];
     for socket in &mut held {
@@ -109,7 +109,7 @@ async fn a_large_body_is_refused_before_login_without_waiting_for_its_end() {
 }
 
 #[tokio::test]
-async fn a_client_that_reads_no_responses_is_not_read_either() {
+async fn a_client_that_reads_no_responses_gets_backpressure() {
     let server = start(&[]).await;
     let mut socket = connect(&server, 1).await;
     let requests = "OPTIONS /http-bind HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(4096);

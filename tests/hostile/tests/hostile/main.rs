@@ -6,13 +6,13 @@
 #![cfg(test)]
 
 mod acts;
-mod servers;
 mod component;
 mod http;
 mod http_limits;
 mod response;
 mod row;
 mod scram;
+mod servers;
 mod template;
 
 use std::collections::BTreeSet;
@@ -21,8 +21,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::join_all;
 
 use crate::acts::ACTS;
-use crate::servers::{TestServers, Canary};
-use crate::row::{Row, ConnectionStage};
+use crate::row::{ConnectionStage, Row};
+use crate::servers::{Canary, TestServers};
 
 /// Number of acts that run concurrently. They spend most of their time waiting.
 const ACTS_AT_ONCE: usize = 4;
@@ -89,7 +89,7 @@ async fn theme(servers: &TestServers, number: usize, rows: &[Row]) -> Vec<String
 }
 
 #[tokio::test]
-async fn each_hostile_input_gets_what_the_standard_names_and_others_are_served() {
+async fn hostile_inputs_get_the_specified_response_and_other_clients_are_served() {
     let themes = Row::all();
     let names = themes
         .iter()
@@ -117,7 +117,7 @@ async fn each_hostile_input_gets_what_the_standard_names_and_others_are_served()
 }
 
 #[test]
-fn each_row_has_a_name_of_its_own_and_there_are_enough() {
+fn row_ids_are_unique_and_the_table_has_its_minimum_size() {
     let rows = Row::all().concat();
     let names: BTreeSet<_> = rows.iter().map(|row| (row.theme, row.id)).collect();
     assert_eq!(names.len(), rows.len());
@@ -125,7 +125,7 @@ fn each_row_has_a_name_of_its_own_and_there_are_enough() {
 }
 
 #[test]
-fn each_act_is_a_row_and_each_row_of_that_kind_an_act() {
+fn act_rows_and_act_functions_match_one_to_one() {
     let rows = Row::all().concat();
     let rows = rows.iter().filter(|row| row.stage == ConnectionStage::Act);
     let rows: BTreeSet<_> = rows.flat_map(|row| row.sent.clone()).collect();

@@ -3,7 +3,7 @@
 use rookery_testkit::{Client, ClientError, Received};
 use rookery_xml::Element;
 
-use crate::row::{ExpectedOutcome, ConnectionStage};
+use crate::row::{ConnectionStage, ExpectedOutcome};
 
 const STREAM: &str = "http://etherx.jabber.org/streams";
 const STREAMS: &str = "urn:ietf:params:xml:ns:xmpp-streams";

@@ -117,7 +117,8 @@ impl Row {
         let row = Self {
             theme,
             id,
-            stage: ConnectionStage::parse(stage).unwrap_or_else(|| panic!("{theme}: {id}: {stage}")),
+            stage: ConnectionStage::parse(stage)
+                .unwrap_or_else(|| panic!("{theme}: {id}: {stage}")),
             sent: sent.split("{then}").collect(),
             outcomes: outcomes.split(' ').map(ExpectedOutcome::parse).collect(),
         };

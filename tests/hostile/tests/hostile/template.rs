@@ -77,7 +77,7 @@ fn counted(argument: &str) -> (usize, &str) {
 }
 
 #[test]
-fn a_template_is_written_out() {
+fn template_placeholders_are_expanded() {
     let expanded = expand(
         "{repeat 2 <a>}{bytes C3 28}{each 2 [#]}{base64 {0}{user}}{full}",
         "x",

@@ -10,9 +10,9 @@
 #![cfg(test)]
 
 mod attackers;
-mod users;
 mod phones;
 mod stats;
+mod users;
 
 use std::time::Duration;
 
@@ -118,7 +118,7 @@ async fn assert_no_leaks(soak: &SoakContext, descriptors: usize) {
 }
 
 #[tokio::test]
-async fn memory_descriptors_and_times_stay_as_they_were() {
+async fn memory_descriptors_and_latency_stay_stable_under_mixed_load() {
     let server = server().await;
     server
         .log_in(&users::talker(0), "first")
@@ -145,7 +145,9 @@ async fn memory_descriptors_and_times_stay_as_they_were() {
     let mut clients: Vec<LocalBoxFuture<'_, ()>> = Vec::new();
     clients.extend((0..TALKERS).map(|number| users::run_talker(&soak, number).boxed_local()));
     clients.extend((0..VISITORS).map(|number| users::run_visitor(&soak, number).boxed_local()));
-    clients.extend((0..SLOW_READERS).map(|number| users::run_slow_reader(&soak, number).boxed_local()));
+    clients.extend(
+        (0..SLOW_READERS).map(|number| users::run_slow_reader(&soak, number).boxed_local()),
+    );
     clients.extend((0..ATTACKERS).map(|number| attackers::attacks(&soak, number).boxed_local()));
     clients.extend((0..PHONES).map(|number| phones::run_phone(&soak, number).boxed_local()));
     clients.extend((0..PHONES).map(|number| phones::message_phone(&soak, number).boxed_local()));

@@ -91,11 +91,7 @@ pub(crate) async fn run_visitor(soak: &SoakContext, number: usize) {
     let mut visits = 0_usize;
     while soak.is_running() {
         visits += 1;
-        let mut client = soak
-            .server
-            .log_in(&visitor(number), "door")
-            .await
-            .unwrap();
+        let mut client = soak.server.log_in(&visitor(number), "door").await.unwrap();
         let roster = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'/></iq>";
         client.ask("roster", roster).await.unwrap();
         client.become_available(0).await.unwrap();

@@ -10,9 +10,9 @@ use rookery_lifecycle::TaskScope;
 use rookery_routing::{Answer, Command, MemberId, RunId, Table};
 use tokio::sync::mpsc;
 
-use super::consensus::{ConsensusLog, Watermark, VERSIONS, address};
-use crate::hazard::Hazard;
+use super::consensus::{ConsensusLog, VERSIONS, Watermark, address};
 use crate::context::RunContext;
+use crate::hazard::Hazard;
 use crate::node::NodeProcess;
 
 /// A node process as a follower of the consensus log.

@@ -19,8 +19,8 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::consensus::address;
-use crate::hazard::Hazard;
 use crate::context::RunContext;
+use crate::hazard::Hazard;
 use crate::node::NodeProcess;
 
 /// Endpoints by cluster address.

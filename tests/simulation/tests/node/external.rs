@@ -33,7 +33,11 @@ pub(crate) struct ExternalLink {
 }
 
 impl ExternalLink {
-    pub(super) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>, is_component: bool) -> Arc<Self> {
+    pub(super) fn new(
+        context: &Arc<RunContext>,
+        process: &Arc<NodeProcess>,
+        is_component: bool,
+    ) -> Arc<Self> {
         Arc::new(Self {
             context: Arc::clone(context),
             process: Arc::clone(process),

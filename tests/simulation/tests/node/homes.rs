@@ -18,11 +18,11 @@ use tokio::time::Instant;
 
 use super::NodeProcess;
 use super::port::InstrumentedPort;
+use crate::checker::StreamId;
+use crate::context::RunContext;
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::context::RunContext;
 use crate::mutant::Mutant;
-use crate::promises::StreamId;
 
 /// The `Homes` port that the sessions of a node call.
 #[derive(Clone)]
@@ -153,7 +153,11 @@ impl rookery_delivery::Homes for InstrumentedHomes {
             jid,
             id: request.session,
         };
-        request.port = Arc::new(InstrumentedPort::new((session, carbons), request.port, self.clone()));
+        request.port = Arc::new(InstrumentedPort::new(
+            (session, carbons),
+            request.port,
+            self.clone(),
+        ));
         let bound = self.inner.bind(request);
         let context = Arc::clone(&self.context);
         let binding = Arc::clone(&self.process.binding);

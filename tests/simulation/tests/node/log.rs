@@ -20,11 +20,11 @@ use rookery_storage::message_log::{
 use tokio::time::{Instant, sleep};
 
 use super::{HOST, NodeProcess};
+use crate::checker::PendingRow;
+use crate::context::RunContext;
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::context::RunContext;
 use crate::mutant::Mutant;
-use crate::promises::PendingRow;
 
 type StoreReturn<T> = Result<T, StoreError>;
 
@@ -140,7 +140,11 @@ impl Drop for PendingAppend<'_> {
 // === impl FaultyLog ===
 
 impl FaultyLog {
-    pub(super) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>, disk: &Arc<Disk>) -> Self {
+    pub(super) fn new(
+        context: &Arc<RunContext>,
+        process: &Arc<NodeProcess>,
+        disk: &Arc<Disk>,
+    ) -> Self {
         Self {
             context: Arc::clone(context),
             process: Arc::clone(process),
@@ -240,7 +244,9 @@ impl FaultyLog {
         }
         for (row, appended) in messages.iter().zip(&appended) {
             if let Appended::At(_) = appended {
-                self.context.checker().writes(self.process.node, &row.account);
+                self.context
+                    .checker()
+                    .writes(self.process.node, &row.account);
             }
         }
         if is_backwards {
@@ -356,7 +362,9 @@ impl MessageLog for FaultyLog {
         if !context.has(Mutant::ForgetConfirmation) {
             self.disk.confirm(account, rows);
         }
-        self.confirmed_at.lock().insert(account.clone(), Instant::now());
+        self.confirmed_at
+            .lock()
+            .insert(account.clone(), Instant::now());
         Ok(())
     }
 
@@ -399,11 +407,21 @@ impl MessageLog for FaultyLog {
         self.disk.log().replace(account, row, payload).await
     }
 
-    async fn trim(&self, account: &BareJid, limits: Retention, limit: usize) -> StoreReturn<Trimmed> {
+    async fn trim(
+        &self,
+        account: &BareJid,
+        limits: Retention,
+        limit: usize,
+    ) -> StoreReturn<Trimmed> {
         self.disk.log().trim(account, limits, limit).await
     }
 
-    async fn logs(&self, host: &str, after: Option<&str>, limit: usize) -> StoreReturn<Vec<BareJid>> {
+    async fn logs(
+        &self,
+        host: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> StoreReturn<Vec<BareJid>> {
         self.disk.log().logs(host, after, limit).await
     }
 

@@ -6,12 +6,12 @@
 //! The actors of a killed node keep running, because all nodes share one thread. They just have no effect any more:
 //! see [`NodeProcess`].
 
+mod external;
 mod homes;
-mod process;
 mod log;
 mod peers;
-mod external;
 mod port;
+mod process;
 mod services;
 mod shutdown;
 mod store;
@@ -40,18 +40,18 @@ use tokio::sync::OwnedRwLockWriteGuard;
 use tokio::time::Instant;
 
 use homes::InstrumentedHomes;
-pub(crate) use process::{NodeProcess, ProcessState};
 use log::FaultyLog;
-use peers::{InstrumentedTransfer, InstrumentedNodes, InstrumentedHandler, InstrumentedSessions};
+use peers::{InstrumentedHandler, InstrumentedNodes, InstrumentedSessions, InstrumentedTransfer};
+pub(crate) use process::{NodeProcess, ProcessState};
 use services::{NodeServices, ServiceRuntime};
 pub(crate) use shutdown::ShutdownOutcome;
 use store::FaultyStore;
 
-use crate::push::PushObserver;
 use crate::cluster::{CONFLICT_POLICY, Cluster, ClusterHandle};
-use crate::disk::Disk;
 use crate::context::RunContext;
+use crate::disk::Disk;
 use crate::mutant::Mutant;
+use crate::push::PushObserver;
 
 pub(crate) const HOST: &str = "sim.example";
 pub(crate) const ROOMS: &str = "rooms.sim.example";
@@ -154,7 +154,9 @@ impl Node {
             store: Arc::new(FaultyStore::new(context, &process, stores)),
             log: Arc::new(FaultyLog::new(context, &process, &stores.disk)),
             arbiters: vec![Arbiter::current(); shards],
-            nodes: joined.as_ref().map(|joined| nodes_port(context, node, joined)),
+            nodes: joined
+                .as_ref()
+                .map(|joined| nodes_port(context, node, joined)),
             scope: scope.clone(),
         };
         let parts = RouterDeps {
@@ -357,7 +359,11 @@ fn session_config(context: &RunContext) -> rookery_session::Config {
     let is_bounded = !context.has(Mutant::UnboundedQueue);
     let config = rookery_session::Config::default();
     rookery_session::Config {
-        max_outgoing_bytes: if is_bounded { MAX_OUTGOING_BYTES } else { usize::MAX },
+        max_outgoing_bytes: if is_bounded {
+            MAX_OUTGOING_BYTES
+        } else {
+            usize::MAX
+        },
         max_unacknowledged_stanzas: if is_bounded {
             MAX_UNACKNOWLEDGED
         } else {

@@ -16,11 +16,11 @@ use tokio::time::sleep;
 
 use super::homes::InstrumentedHomes;
 use super::port::InstrumentedPort;
-use crate::hazard::Hazard;
+use crate::checker::StreamId;
 use crate::context::RunContext;
-use crate::mutant::Mutant;
-use crate::promises::StreamId;
+use crate::hazard::Hazard;
 use crate::inspect;
+use crate::mutant::Mutant;
 
 /// The `Nodes` port through which a node's homes send to other nodes.
 #[derive(Debug)]
@@ -269,7 +269,9 @@ impl SessionTransfer for InstrumentedTransfer {
         to: NodeId,
         written: Bytes,
     ) -> BoxFuture<'static, Result<(), MoveError>> {
-        self.context.checker().starts_transfer(StreamId(session.id.0));
+        self.context
+            .checker()
+            .starts_transfer(StreamId(session.id.0));
         self.session_transfer.go(session, to, written)
     }
 }
@@ -299,7 +301,8 @@ impl LocalSessions for InstrumentedSessions {
         let (context, node) = (&self.homes.context, self.homes.node);
         context.record(Hazard::SessionMoved);
         let carbons = context.checker().moves(StreamId(session.id.0), node);
-        let port = InstrumentedPort::new((session.clone(), carbons), arrived.port, self.homes.clone());
+        let port =
+            InstrumentedPort::new((session.clone(), carbons), arrived.port, self.homes.clone());
         Some(ReceivedSession {
             port: Arc::new(port),
             ..arrived

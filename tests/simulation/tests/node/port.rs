@@ -13,10 +13,10 @@ use rookery_stanza::{Kind, MessageType, Stanza, ns};
 
 use super::MAX_OUTGOING_BYTES;
 use super::homes::InstrumentedHomes;
+use crate::checker::StreamId;
 use crate::hazard::Hazard;
-use crate::mutant::Mutant;
-use crate::promises::StreamId;
 use crate::inspect;
+use crate::mutant::Mutant;
 
 /// The `SessionPort` that a home delivers to.
 #[derive(Debug)]
@@ -148,7 +148,9 @@ impl SessionPort for InstrumentedPort {
         // An empty queue accepts a batch of any size.
         if before > 0 && handed.is_ok() {
             let bytes = self.port.queued();
-            context.checker().check_bound("a session", bytes, MAX_OUTGOING_BYTES);
+            context
+                .checker()
+                .check_bound("a session", bytes, MAX_OUTGOING_BYTES);
         }
         if let Err(refused) = &handed {
             context.checker().may_end(StreamId(self.session.id.0));

@@ -13,9 +13,9 @@ use rookery_storage::{
 
 use super::log::{StoreFault, pause};
 use super::{NodeProcess, Stores};
+use crate::context::RunContext;
 use crate::disk::Disk;
 use crate::hazard::Hazard;
-use crate::context::RunContext;
 
 type StoreReturn<T> = Result<T, StoreError>;
 
@@ -29,7 +29,11 @@ pub(super) struct FaultyStore {
 }
 
 impl FaultyStore {
-    pub(super) fn new(context: &Arc<RunContext>, process: &Arc<NodeProcess>, stores: &Stores) -> Self {
+    pub(super) fn new(
+        context: &Arc<RunContext>,
+        process: &Arc<NodeProcess>,
+        stores: &Stores,
+    ) -> Self {
         Self {
             context: Arc::clone(context),
             process: Arc::clone(process),
@@ -125,7 +129,11 @@ impl AccountStore for FaultyStore {
         self.memory.entity(account).await
     }
 
-    async fn set_credentials(&self, account: &BareJid, credentials: Credentials) -> StoreReturn<bool> {
+    async fn set_credentials(
+        &self,
+        account: &BareJid,
+        credentials: Credentials,
+    ) -> StoreReturn<bool> {
         self.memory.set_credentials(account, credentials).await
     }
 

@@ -6,7 +6,7 @@ mod shutdown;
 
 use crate::setup::Setup;
 use crate::simulator::Simulator;
-use crate::{run, env_number};
+use crate::{env_number, run};
 
 /// Number of seeds that each scenario runs with.
 const SEEDS_PER_SCENARIO: u64 = 50;
@@ -37,7 +37,8 @@ fn run_scenario_from(first: u64, setup: Setup, script: impl AsyncFn(&mut Simulat
     let one = env_number("SIMULATION_SEED");
     let count = env_number("SIMULATION_SEEDS").unwrap_or(SEEDS_PER_SCENARIO);
     let seeds = one.map_or(first..first + count, |it| it..it + 1);
-    let violations = seeds.filter_map(|seed| run(seed, setup, None, one.is_some(), &script).violation);
+    let violations =
+        seeds.filter_map(|seed| run(seed, setup, None, one.is_some(), &script).violation);
     assert_eq!(violations.collect::<Vec<_>>(), [""; 0]);
 }
 
@@ -115,7 +116,7 @@ fn a_node_crashes_while_a_session_moves() {
 
 /// Seed 12429: the queue to the home's node was full, and the answer to a request was dropped.
 #[test]
-fn an_answer_meets_a_full_queue_between_nodes() {
+fn an_iq_reply_survives_a_full_peer_queue() {
     let setup = Setup {
         has_short_queues: true,
         ..CHAT
@@ -198,7 +199,7 @@ fn a_room_reloads_after_a_failed_write() {
 
 /// Seed 22638: stanzas that a home had buffered for a moving session were resent after newer room messages.
 #[test]
-fn a_session_and_its_home_move_while_rooms_talk() {
+fn a_session_and_its_home_move_during_room_traffic() {
     run_scenario(ROOMS, async |sim| {
         let romeo = sim.log_in("romeo/one", 2).await;
         let juliet = sim.log_in("juliet/one", 0).await;
@@ -217,7 +218,7 @@ fn a_session_and_its_home_move_while_rooms_talk() {
 
 /// A request was in flight to a session on a frozen node, and the account's home moved there. It was never answered.
 #[test]
-fn a_delivery_comes_back_when_the_account_has_no_session_left() {
+fn a_request_to_a_frozen_node_is_answered_after_the_last_session_ends() {
     run_scenario(CHAT, async |sim| {
         let romeo = sim.log_in("romeo/one", 0).await;
         let juliet = sim.log_in("juliet/one", 0).await;

@@ -26,7 +26,7 @@ async fn traffic_during(sim: &mut Simulator, nodes: usize, stop: impl FnOnce(&mu
 }
 
 #[test]
-fn a_drain_loses_repeats_and_reorders_nothing() {
+fn a_drain_causes_no_loss_duplicates_or_reordering() {
     run_scenario(ALL, async |sim| {
         let node = sim.random_below(3);
         traffic_during(sim, 3, |sim| sim.drain(node)).await;
@@ -34,14 +34,14 @@ fn a_drain_loses_repeats_and_reorders_nothing() {
 }
 
 #[test]
-fn nobody_rejoins_after_a_restart_of_the_only_node() {
+fn occupants_stay_in_rooms_across_a_single_node_restart() {
     run_scenario(Setup { nodes: 1, ..ALL }, async |sim| {
         traffic_during(sim, 1, Simulator::restart_all).await;
     });
 }
 
 #[test]
-fn nobody_rejoins_after_a_restart_of_all_nodes() {
+fn occupants_stay_in_rooms_across_a_full_cluster_restart() {
     run_scenario(ALL, async |sim| {
         traffic_during(sim, 3, Simulator::restart_all).await;
     });

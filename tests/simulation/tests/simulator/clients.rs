@@ -8,10 +8,10 @@ use rookery_stanza::{IqType, Jid, MessageType, Stanza, ns};
 use rookery_xml::Element;
 
 use super::{ACCOUNTS, Simulator, account};
+use crate::checker::{StreamId, TrackedMessage, TrackedRequest};
 use crate::client::{AckPolicy, Client};
 use crate::connection::{ToServer, management};
 use crate::node::{COMPONENT, HOST, PUBSUB, REMOTE_USER, rooms};
-use crate::promises::{TrackedRequest, TrackedMessage, StreamId};
 use crate::stanzas;
 
 impl Simulator {
@@ -102,7 +102,9 @@ impl Simulator {
     fn writer(&mut self, at: usize) -> Option<(&mut Client, RefMut<'_, VecDeque<ToServer>>)> {
         let connection = self.connections.get(&self.links[at]?)?;
         let client = &mut self.clients[at];
-        let to_server = RefMut::map(connection.borrow_mut(), |connection| &mut connection.to_server);
+        let to_server = RefMut::map(connection.borrow_mut(), |connection| {
+            &mut connection.to_server
+        });
         client.is_online().then_some((client, to_server))
     }
 
@@ -160,7 +162,11 @@ impl Simulator {
     }
 
     /// Has a client send a stanza with the next number, if it is online.
-    fn send_numbered(&mut self, at: usize, stanza: impl FnOnce(u64) -> Stanza) -> Option<(StreamId, u64)> {
+    fn send_numbered(
+        &mut self,
+        at: usize,
+        stanza: impl FnOnce(u64) -> Stanza,
+    ) -> Option<(StreamId, u64)> {
         self.numbers += 1;
         let number = self.numbers;
         let (client, mut to_server) = self.writer(at)?;
@@ -191,7 +197,9 @@ impl Simulator {
         }
         let treatment = Treatment::of(&message, Side::Recipient);
         let kept = (treatment.copies == Copies::Yes, treatment.owed);
-        if let Some((stream, number)) = self.send_numbered(at, |it| message.with_id(format!("m{it}"))) {
+        if let Some((stream, number)) =
+            self.send_numbered(at, |it| message.with_id(format!("m{it}")))
+        {
             let sent = TrackedMessage::new(stream, (self.clients[at].jid.clone(), to.bare()), kept);
             self.context.checker().messages.insert(number, sent);
         }

@@ -10,9 +10,9 @@ use rookery_session::{BindParameters, ConnectionId as SessionLink, SessionActor}
 use tokio::time::Instant;
 
 use super::{ConnectionKey, Simulator};
+use crate::checker::StreamId;
 use crate::connection::{Connection, ToClient, ToServer, find_session};
 use crate::hazard::Hazard;
-use crate::promises::StreamId;
 
 impl Simulator {
     /// Connects a client to a random open node.

@@ -1,8 +1,8 @@
 //! The simulator: owns the clients, connections, nodes and stores, and chooses each step at random.
 
+mod clients;
 mod connections;
 mod nodes;
-mod clients;
 mod script;
 
 use std::cell::RefCell;
@@ -17,13 +17,13 @@ use rookery_storage::{AccountStore as _, Credentials, ScramKeys};
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
 
+use crate::checker::{REMOTE_STREAM, StreamId};
 use crate::client::{AckPolicy, Client};
 use crate::cluster::Cluster;
 use crate::connection::Connection;
-use crate::disk::Disk;
 use crate::context::RunContext;
-use crate::node::{HOST, NodeMetrics, Node, REMOTE_USER, RESUME_TIMEOUT, Stores, rooms};
-use crate::promises::{REMOTE_STREAM, StreamId};
+use crate::disk::Disk;
+use crate::node::{HOST, Node, NodeMetrics, REMOTE_USER, RESUME_TIMEOUT, Stores, rooms};
 use crate::random::Random;
 use crate::stanzas;
 use nodes::{NodeEvent, ShutdownSlot};

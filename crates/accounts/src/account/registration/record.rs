@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_earlier_versions_have_written_of_an_account_is_read() {
+    fn account_records_of_earlier_versions_are_decoded() {
         let account = AccountMessage {
             sessions: vec![session()],
             kept: vec![kept()],

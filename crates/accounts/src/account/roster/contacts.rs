@@ -282,7 +282,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_put_and_not_removed_is_there_in_the_order_of_the_addresses(
+        fn contacts_match_a_sorted_map_after_random_puts_and_removals(
             changes in proptest::collection::vec((item(), any::<bool>()), 0..40)
         ) {
             let mut contacts = Contacts::default();

@@ -43,7 +43,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
 
     #[test]
-    fn versions_rise_whatever_the_clock_does() {
+    fn versions_increase_even_if_the_clock_goes_back() {
         let first = next(0, NOW, 7);
         let versions = [first, next(first, NOW, 7), next(first + 2, NOW - 5000, 9)];
         assert!(versions.is_sorted_by(|one, next| one < next));
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_store_can_keep_versions_as_floating_point_numbers_until_the_year_2100() {
+    fn versions_fit_a_double_until_the_year_2100() {
         for now in [0, NOW, 4_102_444_800_000] {
             let version = next(0, now, u64::MAX);
             assert!(version < 1 << 53 && version % 2 == 1 && is_unique(version));

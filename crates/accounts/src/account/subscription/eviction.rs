@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_group_gives_way_but_only_to_a_smaller_one() {
+    fn the_largest_domain_group_is_evicted_only_for_a_smaller_one() {
         let wave = ["real.example", "a.spam.example", "b.spam.example"];
         assert_eq!(victim(&wave, Some("new.example")).unwrap(), wave[1]);
         assert_eq!(victim(&wave, Some("c.spam.example")), None);

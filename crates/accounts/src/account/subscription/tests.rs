@@ -211,7 +211,7 @@ fn inbound_unsubscribed_follows_table_9() {
 }
 
 #[test]
-fn every_state_survives_in_an_item() {
+fn every_state_round_trips_through_a_roster_item() {
     for state in STATES {
         let mut item = blank(rookery_stanza::BareJid::parse("romeo@example.net").unwrap());
         item.pending_in = Some(Vec::new());

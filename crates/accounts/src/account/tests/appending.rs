@@ -56,7 +56,7 @@ fn messages(server: &mut TestServer, client: &str) -> Vec<Delivery> {
 }
 
 #[test]
-fn both_sides_have_a_row_with_the_same_ingress_id_and_the_other_address_by_xep0313_s6_1() {
+fn both_archives_get_a_row_with_the_same_ingress_id_and_the_peer_jid_by_xep0313_s6_1() {
     let mut server = server();
     server.login(JULIET);
     server.send(ROMEO, &chat("juliet@example.com", "1"));
@@ -75,7 +75,7 @@ fn both_sides_have_a_row_with_the_same_ingress_id_and_the_other_address_by_xep03
 }
 
 #[test]
-fn a_message_has_the_id_of_its_row_and_no_forged_one_by_xep0359_s3() {
+fn a_message_carries_its_row_id_and_forged_stanza_ids_are_removed_by_xep0359_s3() {
     let mut server = server();
     server.login(JULIET);
     let forged = |by: &str| format!("<stanza-id xmlns='urn:xmpp:sid:0' id='1' by='{by}'/>");
@@ -99,7 +99,7 @@ fn a_message_has_the_id_of_its_row_and_no_forged_one_by_xep0359_s3() {
 }
 
 #[test]
-fn a_message_that_was_not_confirmed_comes_again_under_the_same_id_and_with_a_delay() {
+fn an_unconfirmed_message_is_redelivered_with_the_same_id_and_a_delay() {
     let mut server = server();
     server.login(JULIET);
     server.send(ROMEO, &chat("juliet@example.com", "1"));
@@ -127,7 +127,10 @@ fn one_of_several_resources_confirms_for_all() {
     server.login(JULIET);
     server.login(CHAMBER);
     server.send(ROMEO, &chat("juliet@example.com", "1"));
-    let (one, other) = (messages(&mut server, JULIET), messages(&mut server, CHAMBER));
+    let (one, other) = (
+        messages(&mut server, JULIET),
+        messages(&mut server, CHAMBER),
+    );
     assert_eq!((one.len(), other.len()), (1, 1));
     server.confirm(CHAMBER, vec![other[0].custody.row().unwrap()]);
     assert_eq!(server.owed("juliet@example.com").len(), 0);
@@ -136,7 +139,7 @@ fn one_of_several_resources_confirms_for_all() {
 }
 
 #[test]
-fn what_one_resource_still_has_is_not_given_to_another() {
+fn a_returned_message_is_not_redelivered_to_a_resource_that_has_it() {
     let mut server = server();
     server.login(JULIET);
     server.login(CHAMBER);
@@ -149,7 +152,7 @@ fn what_one_resource_still_has_is_not_given_to_another() {
 }
 
 #[test]
-fn a_message_whose_sender_has_no_row_of_it_goes_nowhere() {
+fn a_message_is_bounced_if_the_senders_append_fails() {
     let mut server = server();
     server.login(JULIET);
     server.fail_store(true);
@@ -161,7 +164,7 @@ fn a_message_whose_sender_has_no_row_of_it_goes_nowhere() {
 }
 
 #[test]
-fn a_message_that_arrives_is_not_refused_for_want_of_the_senders_copy() {
+fn a_message_is_delivered_even_if_the_senders_archive_is_full() {
     let mut server = server();
     server.login(JULIET);
     server.full = Some(bare("romeo@example.com"));
@@ -185,7 +188,7 @@ fn a_message_to_oneself_has_one_row() {
 }
 
 #[test]
-fn what_must_not_be_stored_has_no_row_by_xep0334_s4_2() {
+fn a_no_store_message_is_not_logged_by_xep0334_s4_2() {
     let mut server = server();
     server.login(JULIET);
     server.send(
@@ -201,7 +204,7 @@ fn what_must_not_be_stored_has_no_row_by_xep0334_s4_2() {
 }
 
 #[test]
-fn new_messages_come_behind_those_that_are_left_and_to_others_at_once() {
+fn new_messages_queue_behind_the_backlog_but_reach_other_resources_at_once() {
     let mut server = server();
     for body in 0..100 {
         server.send(ROMEO, &chat("juliet@example.com", &body.to_string()));
@@ -229,7 +232,7 @@ fn new_messages_come_behind_those_that_are_left_and_to_others_at_once() {
 }
 
 #[test]
-fn what_others_have_comes_to_them_once_when_the_one_that_it_is_still_to_come_to_goes() {
+fn a_backlog_takeover_skips_messages_that_the_resource_already_has() {
     for has_it in [true, false] {
         let mut server = server();
         for body in 0..100 {
@@ -265,7 +268,7 @@ fn what_others_have_comes_to_them_once_when_the_one_that_it_is_still_to_come_to_
 }
 
 #[test]
-fn what_a_session_had_that_ends_comes_before_what_came_for_it_since_by_rfc6120_s10_1() {
+fn messages_returned_by_a_replaced_session_precede_newer_ones_by_rfc6120_s10_1() {
     let mut server = server();
     server.connect(CHAMBER);
     server.send(CHAMBER, "<presence/>");
@@ -288,7 +291,7 @@ fn what_a_session_had_that_ends_comes_before_what_came_for_it_since_by_rfc6120_s
 }
 
 #[test]
-fn what_a_client_has_and_the_log_could_not_note_is_not_handed_over_again() {
+fn a_confirmed_message_is_not_redelivered_if_persisting_the_confirmation_fails() {
     let mut server = server();
     server.login(JULIET);
     server.send(ROMEO, &chat("juliet@example.com", "1"));
@@ -310,7 +313,7 @@ fn what_a_client_has_and_the_log_could_not_note_is_not_handed_over_again() {
 }
 
 #[test]
-fn what_is_neither_archived_nor_promised_is_kept_only_while_nobody_is_there() {
+fn without_archive_or_acks_a_message_is_logged_only_when_the_recipient_is_offline() {
     for promised in [true, false] {
         let mut server = TestServer::new(&["romeo", "juliet"]).without_archives();
         server.login(ROMEO);
@@ -334,7 +337,7 @@ fn what_is_neither_archived_nor_promised_is_kept_only_while_nobody_is_there() {
 }
 
 #[test]
-fn what_is_not_for_the_archive_keeps_its_place_and_has_no_id_of_it_by_xep0313_s3_5() {
+fn unarchived_messages_keep_their_order_and_get_no_stanza_id_by_xep0313_s3_5() {
     let mut server = server();
     server.promised = false;
     server.login(JULIET);
@@ -365,7 +368,7 @@ fn what_is_not_for_the_archive_keeps_its_place_and_has_no_id_of_it_by_xep0313_s3
 }
 
 #[test]
-fn what_must_not_be_stored_goes_back_to_who_may_know_that_nobody_is_there() {
+fn a_no_store_message_to_an_offline_user_bounces_only_to_subscribers() {
     let hint = "<no-store xmlns='urn:xmpp:hints'/>";
     let message =
         format!("<message to='juliet@example.com' type='chat'><body>b</body>{hint}</message>");
@@ -388,7 +391,7 @@ fn what_must_not_be_stored_goes_back_to_who_may_know_that_nobody_is_there() {
 }
 
 #[test]
-fn what_a_later_home_has_fenced_off_is_done_there_once() {
+fn fenced_appends_are_retried_exactly_once_by_the_next_home() {
     let mut server = server();
     server.login(JULIET);
     server.fence("romeo@example.com");
@@ -413,7 +416,7 @@ fn what_a_later_home_has_fenced_off_is_done_there_once() {
 }
 
 #[test]
-fn nothing_overtakes_a_message_that_a_later_home_has_fenced_off() {
+fn no_stanza_overtakes_a_fenced_message() {
     let mut server = server();
     server.login(JULIET);
     server.clear_received();
@@ -438,7 +441,7 @@ fn write_row(row: &Row) -> String {
 }
 
 #[test]
-fn what_another_node_brings_once_more_is_handed_over_once_by_each_home() {
+fn a_duplicate_from_another_node_is_dropped_within_the_deduplication_window() {
     for promised in [true, false] {
         let mut server = server();
         server.promised = promised;

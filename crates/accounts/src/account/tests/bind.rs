@@ -16,7 +16,7 @@ fn with(resource_conflict: Conflict) -> TestServer {
 }
 
 #[test]
-fn server_makes_a_resource_by_s7_6() {
+fn server_generates_a_resource_by_s7_6() {
     let mut server = with(Conflict::TerminateOld);
     let session = server.bind("juliet@example.com", None);
     assert_eq!(
@@ -70,7 +70,7 @@ fn a_new_session_inherits_unread_chats_but_not_room_messages() {
 }
 
 #[test]
-fn of_two_that_wait_for_a_resource_the_later_gets_it() {
+fn the_later_of_two_pending_binds_gets_the_resource() {
     let mut server = with(Conflict::TerminateOld);
     server.connect("juliet@example.com/balcony");
     let second = server.bind("juliet@example.com", Some("balcony"));
@@ -105,7 +105,7 @@ fn conflict_may_give_another_resource_by_s7_7_2_2() {
 }
 
 #[test]
-fn a_client_that_lost_its_connection_makes_room_under_each_policy_s7_7_2_2() {
+fn a_detached_session_is_replaced_under_every_conflict_policy_s7_7_2_2() {
     for policy in [
         Conflict::DenyNew,
         Conflict::NewResource,
@@ -123,7 +123,7 @@ fn a_client_that_lost_its_connection_makes_room_under_each_policy_s7_7_2_2() {
 }
 
 #[test]
-fn a_client_that_came_back_keeps_its_resource_s7_7_2_2() {
+fn a_resumed_session_keeps_its_resource_s7_7_2_2() {
     let mut server = with(Conflict::DenyNew);
     let old = server.connect("juliet@example.com/balcony");
     server.detach("juliet@example.com/balcony", vec![]);
@@ -158,7 +158,7 @@ fn too_many_resources_are_refused_by_s7_6_2_1() {
 }
 
 #[test]
-fn nobody_inherits_the_resource_of_an_account_that_was_removed() {
+fn a_pending_bind_fails_if_the_account_is_removed() {
     let mut server = with(Conflict::TerminateOld);
     server.connect("juliet@example.com/balcony");
     let new = server.bind("juliet@example.com", Some("balcony"));
@@ -170,7 +170,7 @@ fn nobody_inherits_the_resource_of_an_account_that_was_removed() {
 }
 
 #[test]
-fn nobody_binds_to_an_account_that_does_not_exist() {
+fn binding_to_an_unknown_account_is_not_allowed() {
     let mut server = with(Conflict::TerminateOld);
     let session = server.bind("nobody@example.com", Some("here"));
     assert_eq!(
@@ -180,7 +180,7 @@ fn nobody_binds_to_an_account_that_does_not_exist() {
 }
 
 #[test]
-fn a_guest_needs_no_account_and_keeps_nothing() {
+fn a_guest_needs_no_account_and_stores_nothing() {
     let mut server = TestServer::new(&["juliet"]);
     server.login("juliet@example.com/balcony");
     server.login("guest@guests.example.com/here");

@@ -62,7 +62,7 @@ fn is_copied(server: &mut TestServer, message: &str) -> (bool, bool) {
 }
 
 #[test]
-fn other_clients_get_what_was_sent_and_received_with_the_ids_of_their_accounts_s7_s8() {
+fn sent_and_received_carbons_carry_the_stanza_id_of_their_account_s7_s8() {
     let mut server = server();
     server.send(ROMEO, &chat("juliet@example.com", "<body>b</body>"));
     let [(Direction::Sent, sent)] = &copies(&mut server, GARDEN)[..] else {
@@ -77,7 +77,7 @@ fn other_clients_get_what_was_sent_and_received_with_the_ids_of_their_accounts_s
 }
 
 #[test]
-fn whoever_sent_or_received_a_message_gets_no_copy_of_it_s7_s8() {
+fn the_sending_and_receiving_resources_get_no_carbon_s7_s8() {
     let mut server = server();
     server.follow(ROMEO, ns::CARBONS);
     server.follow(JULIET, ns::CARBONS);
@@ -92,7 +92,7 @@ fn whoever_sent_or_received_a_message_gets_no_copy_of_it_s7_s8() {
 }
 
 #[test]
-fn each_message_is_copied_or_not_as_s6_1_and_s9_say() {
+fn carbon_eligibility_follows_s6_1_and_s9() {
     let mut server = server();
     let private =
         "<body>b</body><private xmlns='urn:xmpp:carbons:2'/><no-copy xmlns='urn:xmpp:hints'/>";
@@ -119,7 +119,7 @@ fn each_message_is_copied_or_not_as_s6_1_and_s9_say() {
 }
 
 #[test]
-fn an_error_is_copied_if_the_message_was_that_it_answers_s6_1() {
+fn an_error_is_copied_if_its_original_message_was_s6_1() {
     let mut server = server();
     server.send(ROMEO, &chat("nobody@example.com", "<body>b</body>"));
     let copied = copies(&mut server, GARDEN);
@@ -130,7 +130,7 @@ fn an_error_is_copied_if_the_message_was_that_it_answers_s6_1() {
 }
 
 #[test]
-fn what_cannot_be_kept_is_not_copied_either() {
+fn a_message_that_fails_to_be_stored_gets_no_carbons() {
     let mut server = server();
     server.fail_store(true);
     server.send(ROMEO, &chat(JULIET, "<body>b</body>"));
@@ -140,7 +140,7 @@ fn what_cannot_be_kept_is_not_copied_either() {
 }
 
 #[test]
-fn a_copy_that_nobody_takes_is_missed_by_nobody_s10_3() {
+fn an_undeliverable_carbon_is_dropped_silently_s10_3() {
     let mut server = server();
     server.refuse(CHAMBER, RejectReason::Busy);
     server.send(ROMEO, &chat(JULIET, "<body>b</body>"));
@@ -156,7 +156,7 @@ fn a_copy_that_nobody_takes_is_missed_by_nobody_s10_3() {
 }
 
 #[test]
-fn who_gets_a_message_since_another_client_has_left_gets_no_copy_of_it_s7() {
+fn a_resource_that_gets_a_rerouted_message_gets_no_carbon_of_it_s7() {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     server.login(CHAMBER);
     server.follow(CHAMBER, ns::CARBONS);

@@ -211,7 +211,7 @@ const MESSAGE: &str =
     "<message type='chat' to='juliet@example.com' id='m'><body>x</body></message>";
 
 #[test]
-fn a_stanza_that_a_filter_refuses_returns_and_harms_no_other() {
+fn filters_bounce_or_drop_stanzas_in_both_directions() {
     let mut server = server();
     block(&mut server, "juliet");
     server.clear_received();
@@ -234,7 +234,7 @@ fn a_stanza_that_a_filter_refuses_returns_and_harms_no_other() {
 }
 
 #[test]
-fn a_filter_that_fails_lets_nothing_through() {
+fn a_filter_panic_bounces_only_that_stanza() {
     let mut server = server();
     for id in ["panic", "panic-inbound"] {
         server.send(ROMEO, &MESSAGE.replace("'m'", &format!("'{id}'")));
@@ -248,7 +248,7 @@ fn a_filter_that_fails_lets_nothing_through() {
 }
 
 #[test]
-fn what_is_kept_is_there_again_after_the_account_was_let_go() {
+fn feature_state_is_reloaded_after_the_account_is_unloaded() {
     let mut server = server();
     block(&mut server, "juliet");
     server.disconnect(ROMEO, Vec::new());
@@ -266,7 +266,7 @@ fn what_is_kept_is_there_again_after_the_account_was_let_go() {
 }
 
 #[test]
-fn presence_ends_for_whom_it_is_hidden_from_and_no_more_of_it_passes() {
+fn a_hidden_contact_gets_unavailable_presence_and_no_further_updates() {
     let mut server = server();
     let [answer, push] = &block(&mut server, "juliet")[..] else {
         panic!("an answer, then a push");
@@ -286,7 +286,7 @@ fn presence_ends_for_whom_it_is_hidden_from_and_no_more_of_it_passes() {
 }
 
 #[test]
-fn presence_ends_only_for_the_resource_that_is_named() {
+fn hiding_from_a_full_jid_affects_only_that_resource() {
     let mut server = server();
     let chamber = "juliet@example.com/chamber";
     server.login(chamber);
@@ -297,7 +297,7 @@ fn presence_ends_only_for_the_resource_that_is_named() {
 }
 
 #[test]
-fn the_answer_of_a_client_reaches_the_feature_that_asked_once() {
+fn a_clients_reply_reaches_the_querying_feature_once() {
     let mut server = TestServer::new(&["romeo"]).with_feature(LocalpartBlocker);
     server.connect(ROMEO);
     server.send(ROMEO, "<presence/>");
@@ -324,7 +324,7 @@ fn the_answer_of_a_client_reaches_the_feature_that_asked_once() {
 }
 
 #[test]
-fn a_session_that_follows_no_more_gets_no_pushes() {
+fn a_session_that_unfollows_a_topic_gets_no_pushes() {
     let pushes = |received: Vec<String>| {
         received
             .iter()
@@ -339,7 +339,7 @@ fn a_session_that_follows_no_more_gets_no_pushes() {
 }
 
 #[test]
-fn a_client_that_has_not_answered_is_not_asked_the_same_again() {
+fn a_pending_client_query_is_not_sent_again() {
     let questions =
         |received: Vec<String>| received.iter().filter(|it| it.contains("<who ")).count();
     let mut server = TestServer::new(&["romeo"]).with_feature(LocalpartBlocker);
@@ -374,7 +374,7 @@ impl Record for SessionMarker {
 impl SessionData for SessionMarker {}
 
 #[test]
-fn what_is_known_of_sessions_stays_when_the_account_is_read_again() {
+fn session_data_survives_an_account_reload() {
     let mut server = server();
     block(&mut server, "juliet");
     let account = &mut server
@@ -382,14 +382,16 @@ fn what_is_known_of_sessions_stays_when_the_account_is_read_again() {
         .get_mut(&bare("romeo@example.com"))
         .unwrap()
         .account;
-    account.kept.apply(StateUpdate::about_sessions(Some(SessionMarker)));
+    account
+        .kept
+        .apply(StateUpdate::about_sessions(Some(SessionMarker)));
     account.load(Some(Default::default()));
     assert!(account.kept.get::<BlockedLocalpart>().is_none());
     assert!(account.kept.get::<SessionMarker>().is_some());
 }
 
 #[test]
-fn features_see_the_last_resource_go() {
+fn features_are_notified_when_the_last_resource_disconnects() {
     let mut server = server();
     server.disconnect(ROMEO, Vec::new());
     let received = server.received(JULIET);
@@ -400,7 +402,7 @@ fn features_see_the_last_resource_go() {
 }
 
 #[test]
-fn what_a_host_spreads_comes_from_its_sender_and_goes_to_no_host_again() {
+fn multicast_copies_keep_their_sender_and_skip_host_handlers() {
     let mut server = server();
     let spread = "<message to='example.com' id='spread'><body>x</body></message>";
     server.send(ROMEO, spread);

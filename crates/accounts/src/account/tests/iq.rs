@@ -94,7 +94,7 @@ fn request_of_a_stranger_reaches_the_resource_unless_refused_by_s8_5_3_1() {
 }
 
 #[test]
-fn request_that_strangers_may_not_send_needs_shared_presence_by_s8_5_3_1() {
+fn request_needs_shared_presence_if_strangers_are_refused_by_s8_5_3_1() {
     let mut server = server();
     server.rules.config.set(Config {
         iq_from_strangers: StrangersRequests::Refuse,
@@ -150,7 +150,7 @@ fn results_and_errors_reach_the_resource_and_are_never_answered() {
 }
 
 #[test]
-fn roster_of_somebody_else_is_forbidden_by_s2_3_3() {
+fn roster_set_for_another_account_is_forbidden_by_s2_3_3() {
     let mut server = server();
     let query = "<query xmlns='jabber:iq:roster'><item jid='nurse@example.com'/></query>";
     for to in ["juliet@example.com", "nobody@example.com"] {

@@ -46,7 +46,7 @@ fn send(server: &mut TestServer, to: &str, kind: &str) -> [Vec<String>; 3] {
 const NOTHING: Vec<String> = Vec::new();
 
 #[test]
-fn message_to_nobody_is_answered_or_ignored_by_s8_5_1() {
+fn message_to_an_unknown_account_is_bounced_or_ignored_by_s8_5_1() {
     let mut server = server();
     for to in ["nobody@example.com", "nobody@example.com/there"] {
         for kind in ["normal", "chat", "groupchat"] {
@@ -88,7 +88,7 @@ fn message_to_an_account_without_resources_by_s8_5_2_2_1() {
 }
 
 #[test]
-fn message_to_negative_resources_only_by_s8_5_4() {
+fn message_to_an_account_with_only_negative_priorities_by_s8_5_4() {
     let mut server = server();
     server.connect(BALCONY);
     server.send(BALCONY, "<presence><priority>-1</priority></presence>");
@@ -117,7 +117,7 @@ fn message_to_negative_resources_only_by_s8_5_4() {
 }
 
 #[test]
-fn message_to_non_negative_resources_by_s8_5_4() {
+fn message_to_an_account_with_non_negative_priorities_by_s8_5_4() {
     let mut server = server();
     server.login(BALCONY);
     server.login(CHAMBER);
@@ -140,7 +140,10 @@ fn message_to_non_negative_resources_by_s8_5_4() {
         send(&mut server, bare, "groupchat")[0],
         service_unavailable(bare)
     );
-    assert_eq!(send(&mut server, bare, "error"), [NOTHING, NOTHING, NOTHING]);
+    assert_eq!(
+        send(&mut server, bare, "error"),
+        [NOTHING, NOTHING, NOTHING]
+    );
     assert_eq!(
         send(&mut server, BALCONY, "chat")[1],
         delivered(BALCONY, "chat")
@@ -190,7 +193,7 @@ fn message_without_to_is_for_the_own_account_by_rfc6120_s10_3_1() {
 }
 
 #[test]
-fn message_to_the_own_account_is_decided_before_the_next_stanza_by_rfc6120_s10_1() {
+fn message_to_the_own_account_is_routed_before_the_next_stanza_by_rfc6120_s10_1() {
     let mut server = server();
     let balcony = "romeo@example.com/balcony";
     server.login(balcony);
@@ -214,7 +217,7 @@ fn message_to_the_own_account_is_decided_before_the_next_stanza_by_rfc6120_s10_1
 }
 
 #[test]
-fn message_to_another_server_is_answered_by_rfc6120_s10_4_3() {
+fn message_to_an_unreachable_server_is_bounced_by_rfc6120_s10_4_3() {
     let mut server = server();
     server.send(ROMEO, &message("tybalt@example.org", "chat"));
     let [error] = &server.received(ROMEO)[..] else {
@@ -230,7 +233,7 @@ fn message_to_another_server_is_answered_by_rfc6120_s10_4_3() {
 }
 
 #[test]
-fn delay_notes_in_the_name_of_the_server_are_removed() {
+fn delay_elements_forged_in_the_servers_name_are_removed() {
     let mut server = server();
     server.login(BALCONY);
     server.send(
@@ -249,7 +252,7 @@ fn delay_notes_in_the_name_of_the_server_are_removed() {
 }
 
 #[test]
-fn what_an_ended_session_returns_goes_to_another_resource_with_a_delay() {
+fn undelivered_messages_of_an_ended_session_go_to_another_resource_with_a_delay() {
     let mut server = server();
     server.login(BALCONY);
     server.send(ROMEO, &message(BALCONY, "chat"));
@@ -268,7 +271,7 @@ fn what_an_ended_session_returns_goes_to_another_resource_with_a_delay() {
 }
 
 #[test]
-fn what_another_resource_has_had_is_not_given_to_it_twice() {
+fn an_undelivered_message_is_not_rerouted_to_a_resource_that_got_it() {
     let mut server = server();
     server.login(CHAMBER);
     server.login(BALCONY);
@@ -285,7 +288,7 @@ fn what_another_resource_has_had_is_not_given_to_it_twice() {
 }
 
 #[test]
-fn what_the_last_session_returns_is_kept_in_order_with_what_came_after() {
+fn undelivered_messages_of_the_last_session_are_stored_in_order_with_later_ones() {
     let mut server = server();
     server.login(BALCONY);
     let first = format!("<message to='{BALCONY}' type='chat'><body>1</body></message>");
@@ -316,7 +319,7 @@ fn what_the_last_session_returns_is_kept_in_order_with_what_came_after() {
 }
 
 #[test]
-fn the_bytes_that_wait_for_a_session_to_unbind_are_bounded_and_none_is_lost() {
+fn messages_held_for_a_closing_session_are_bounded_in_bytes_and_the_rest_bounce() {
     let mut server = server();
     server.login(BALCONY);
     server.refuse(BALCONY, RejectReason::Busy);
@@ -340,7 +343,7 @@ fn the_bytes_that_wait_for_a_session_to_unbind_are_bounded_and_none_is_lost() {
 }
 
 #[test]
-fn a_request_that_was_not_delivered_is_answered() {
+fn an_undelivered_iq_request_gets_an_error() {
     let mut server = server();
     server.login(BALCONY);
     server.befriend(ROMEO, BALCONY);

@@ -4,20 +4,20 @@
 mod appending;
 mod bind;
 mod carbons;
+mod extension_points;
 mod iq;
 mod message;
 mod owed;
-mod extension_points;
 mod presence;
 mod random;
 mod registration;
 mod removed;
 mod roster;
 mod rows;
+mod server;
 mod subscription;
 mod survey;
 mod waiting;
-mod server;
 
 /// Panics on a stanza with the id `mistake`, to test panic recovery.
 pub(super) fn mistake(input: &super::Input) {

@@ -54,7 +54,7 @@ fn numbers(deliveries: &[Delivery]) -> Vec<usize> {
 }
 
 #[test]
-fn kept_messages_are_delivered_with_a_delay_stamp() {
+fn offline_messages_are_delivered_with_a_delay_stamp() {
     let mut server = server();
     server.now = 1_031_699_305_000;
     send(&mut server, 1);
@@ -72,7 +72,7 @@ fn kept_messages_are_delivered_with_a_delay_stamp() {
 }
 
 #[test]
-fn the_store_is_asked_for_kept_messages_only_when_there_are_any() {
+fn the_log_is_read_at_login_only_if_there_are_offline_messages() {
     let mut server = server();
     server.login(JULIET);
     assert_eq!(server.reads, 0);
@@ -85,7 +85,7 @@ fn the_store_is_asked_for_kept_messages_only_when_there_are_any() {
 }
 
 #[test]
-fn kept_messages_wait_for_a_priority_that_is_not_negative() {
+fn offline_messages_wait_for_a_non_negative_priority() {
     let mut server = server();
     send(&mut server, 1);
     server.connect(JULIET);
@@ -96,7 +96,7 @@ fn kept_messages_wait_for_a_priority_that_is_not_negative() {
 }
 
 #[test]
-fn kept_messages_are_removed_only_when_they_are_confirmed() {
+fn offline_messages_are_removed_only_when_confirmed() {
     let mut server = server();
     send(&mut server, 1);
     send(&mut server, 2);
@@ -117,7 +117,7 @@ fn kept_messages_are_removed_only_when_they_are_confirmed() {
 }
 
 #[test]
-fn a_long_queue_is_handed_over_page_by_page_and_nothing_overtakes_it() {
+fn a_long_backlog_is_delivered_in_pages_and_new_messages_do_not_overtake_it() {
     let mut server = server();
     for body in 0..150 {
         send(&mut server, body);
@@ -147,7 +147,7 @@ fn a_long_queue_is_handed_over_page_by_page_and_nothing_overtakes_it() {
 }
 
 #[test]
-fn what_is_in_no_log_comes_at_once_and_in_order_when_too_much_of_it_waits() {
+fn unlogged_messages_behind_a_backlog_are_flushed_in_order_at_their_limit() {
     let mut server = server();
     for body in 0..100 {
         send(&mut server, body);
@@ -166,7 +166,7 @@ fn what_is_in_no_log_comes_at_once_and_in_order_when_too_much_of_it_waits() {
 }
 
 #[test]
-fn what_a_room_says_does_not_wait_behind_kept_messages() {
+fn groupchat_messages_bypass_the_offline_backlog() {
     let mut server = server();
     for body in 0..100 {
         send(&mut server, body);
@@ -180,7 +180,7 @@ fn what_a_room_says_does_not_wait_behind_kept_messages() {
 }
 
 #[test]
-fn an_error_does_not_wait_behind_kept_messages() {
+fn errors_bypass_the_offline_backlog() {
     let mut server = server();
     for body in 0..100 {
         send(&mut server, body);
@@ -198,7 +198,7 @@ fn an_error_does_not_wait_behind_kept_messages() {
 }
 
 #[test]
-fn what_one_resource_has_does_not_come_again_when_another_goes_that_got_it_later() {
+fn a_confirmed_message_is_not_redelivered_when_another_resource_returns_it() {
     const CHAMBER: &str = "juliet@example.com/chamber";
     let mut server = server();
     for body in 0..100 {
@@ -221,7 +221,7 @@ fn what_one_resource_has_does_not_come_again_when_another_goes_that_got_it_later
 }
 
 #[test]
-fn another_resource_takes_over_when_the_first_one_goes() {
+fn another_resource_gets_the_backlog_when_the_first_disconnects() {
     let mut server = server();
     send(&mut server, 1);
     server.login(JULIET);
@@ -234,7 +234,7 @@ fn another_resource_takes_over_when_the_first_one_goes() {
 }
 
 #[test]
-fn what_a_resource_returns_comes_to_another_in_the_same_order_s10_1() {
+fn returned_messages_reach_another_resource_in_order_s10_1() {
     const CHAMBER: &str = "juliet@example.com/chamber";
     let mut server = server();
     server.login(JULIET);
@@ -252,7 +252,7 @@ fn what_a_resource_returns_comes_to_another_in_the_same_order_s10_1() {
 }
 
 #[test]
-fn chat_states_alone_are_not_kept() {
+fn standalone_chat_states_are_not_stored_offline() {
     let mut server = server();
     let state = "<composing xmlns='http://jabber.org/protocol/chatstates'/>";
     server.send(
@@ -274,7 +274,7 @@ fn chat_states_alone_are_not_kept() {
 }
 
 #[test]
-fn a_full_queue_is_told_to_the_sender_by_step_3() {
+fn a_message_beyond_the_offline_count_limit_is_bounced_by_step_3() {
     let config = Config {
         offline_messages: 1,
         ..Config::default()
@@ -293,7 +293,7 @@ fn a_full_queue_is_told_to_the_sender_by_step_3() {
 }
 
 #[test]
-fn what_is_beyond_the_limits_is_in_the_archive_and_no_error() {
+fn messages_beyond_the_offline_limits_are_archived_without_an_error() {
     let config = Config {
         offline_messages: 2,
         offline_bytes: 500,
@@ -327,7 +327,7 @@ fn what_is_beyond_the_limits_is_in_the_archive_and_no_error() {
 }
 
 #[test]
-fn a_queue_that_is_full_by_bytes_is_told_to_the_sender_by_step_3() {
+fn a_message_beyond_the_offline_byte_limit_is_bounced_by_step_3() {
     let config = Config {
         offline_bytes: 300,
         ..Config::default()
@@ -349,7 +349,7 @@ fn a_queue_that_is_full_by_bytes_is_told_to_the_sender_by_step_3() {
 }
 
 #[test]
-fn a_store_that_fails_is_told_to_the_sender() {
+fn a_store_failure_bounces_the_message() {
     let mut server = server();
     send(&mut server, 1);
     server.fail_store(true);
@@ -362,7 +362,7 @@ fn a_store_that_fails_is_told_to_the_sender() {
 }
 
 #[test]
-fn a_message_with_its_own_delay_note_gets_no_second_one() {
+fn a_redelivered_message_gets_only_one_delay_element() {
     let mut server = server();
     server.login(JULIET);
     send(&mut server, 1);
@@ -381,7 +381,7 @@ fn a_message_with_its_own_delay_note_gets_no_second_one() {
 }
 
 #[test]
-fn a_message_with_as_many_attributes_as_there_may_be_is_kept_and_read() {
+fn a_message_with_the_maximum_number_of_attributes_is_stored_and_delivered() {
     let mut server = server();
     let attributes: Vec<_> = (0..62).map(|at| format!("a{at}=''")).collect();
     let attributes = attributes.join(" ");
@@ -398,7 +398,7 @@ fn a_message_with_as_many_attributes_as_there_may_be_is_kept_and_read() {
 }
 
 #[test]
-fn what_a_resource_no_longer_wants_goes_on_to_another() {
+fn the_backlog_moves_to_another_resource_when_priority_turns_negative() {
     const CHAMBER: &str = "juliet@example.com/chamber";
     let mut server = server();
     for body in 0..100 {

@@ -73,7 +73,7 @@ fn unavailable_presence_is_broadcast_in_full_by_s4_5_2() {
 }
 
 #[test]
-fn a_session_that_just_ends_is_told_to_contacts_by_s4_5_2() {
+fn a_disconnect_broadcasts_unavailable_presence_by_s4_5_2() {
     let mut server = friends();
     server.disconnect(BALCONY, vec![]);
     assert_eq!(
@@ -103,7 +103,7 @@ fn presence_after_unavailable_presence_is_initial_again_by_s4_5_2() {
 }
 
 #[test]
-fn a_priority_that_is_no_number_is_a_bad_request_by_s4_7_2_3() {
+fn an_invalid_priority_is_a_bad_request_by_s4_7_2_3() {
     let mut server = friends();
     for bad in ["128", "-129", "high"] {
         server.send(
@@ -128,7 +128,10 @@ fn probe_of_a_stranger_is_answered_with_unsubscribed_by_s4_3_2() {
             "tybalt@example.com/home",
             &format!("<presence to='{to}' type='probe'/>"),
         );
-        assert!(server.received("tybalt@example.com/home").is_empty(), "{to}");
+        assert!(
+            server.received("tybalt@example.com/home").is_empty(),
+            "{to}"
+        );
     }
 }
 
@@ -208,7 +211,7 @@ fn presence_for_a_full_jid_reaches_that_resource_only_by_s8_5_3() {
 }
 
 #[test]
-fn directed_presence_abroad_is_answered_by_rfc6120_s10_4_3() {
+fn directed_presence_to_an_unreachable_server_is_bounced_by_rfc6120_s10_4_3() {
     let mut server = friends();
     server.send(ROMEO, "<presence to='room@example.org/romeo'/>");
     let received = server.received(ROMEO);
@@ -259,7 +262,7 @@ fn directed_presence_ends_with_the_session_by_s4_6_3() {
 }
 
 #[test]
-fn a_probe_after_a_request_does_not_tell_whether_there_is_such_an_account() {
+fn a_probe_after_a_subscription_request_does_not_reveal_whether_the_account_exists() {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     server.login(ROMEO);
     for contact in ["juliet", "nobody"] {

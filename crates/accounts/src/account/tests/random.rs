@@ -8,7 +8,7 @@ use rookery_delivery::{Delivery, RejectReason};
 use rookery_stanza::Kind;
 
 use super::super::roster::{has_from, has_to};
-use super::extension_points::{NS, LocalpartBlocker};
+use super::extension_points::{LocalpartBlocker, NS};
 use super::server::{TestServer, bare};
 
 const ACCOUNTS: [&str; 3] = ["a", "b", "c"];
@@ -261,7 +261,10 @@ impl ActionRunner {
             ClientAction::Resume(client) if server.is_connected(&client) => server.resume(&client),
             ClientAction::Relocate(account) => server.move_home(&account),
             ClientAction::Fence(account) => server.fence(&account),
-            ClientAction::Send { .. } | ClientAction::Refuse(_) | ClientAction::Detach(_) | ClientAction::Resume(_) => {}
+            ClientAction::Send { .. }
+            | ClientAction::Refuse(_)
+            | ClientAction::Detach(_)
+            | ClientAction::Resume(_) => {}
         }
     }
 
@@ -372,7 +375,13 @@ fn transcript(
     counts: impl Fn(&ClientAction) -> bool,
     is_left_out: impl Fn(&ClientAction) -> bool,
 ) -> (Vec<String>, Vec<String>) {
-    let transcript = |actions| run_actions(TestServer::new(&ACCOUNTS).with_feature(LocalpartBlocker), actions).transcript;
+    let transcript = |actions| {
+        run_actions(
+            TestServer::new(&ACCOUNTS).with_feature(LocalpartBlocker),
+            actions,
+        )
+        .transcript
+    };
     actions.retain(counts);
     let all = transcript(actions.clone());
     actions.retain(|one| !is_left_out(one));
@@ -383,18 +392,18 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn anything_may_happen(actions in actions(true)) {
+    fn invariants_hold_under_random_actions_and_failures(actions in actions(true)) {
         run_actions(TestServer::new(&ACCOUNTS).with_feature(LocalpartBlocker), actions);
     }
 
     #[test]
-    fn both_sides_agree_while_nothing_fails(actions in actions(false)) {
+    fn both_rosters_agree_on_subscriptions_without_failures(actions in actions(false)) {
         assert_rosters_agree(&mut run_actions(TestServer::new(&ACCOUNTS), actions));
     }
 
     /// Excludes sessions that reject deliveries, because the next home retries those.
     #[test]
-    fn nobody_sees_that_a_home_has_moved(actions in actions(true)) {
+    fn a_home_move_is_invisible_to_clients(actions in actions(true)) {
         let others =
             |one: &ClientAction| !matches!(one, ClientAction::FailStore(_) | ClientAction::Fence(_) | ClientAction::Refuse(_));
         let (moved, stayed) = transcript(actions, others, |one| matches!(one, ClientAction::Relocate(_)));
@@ -403,7 +412,7 @@ proptest! {
 
     /// Excludes sessions that reject deliveries, because they may be offered fewer.
     #[test]
-    fn nobody_sees_that_a_home_was_fenced_off(actions in actions(true)) {
+    fn fencing_a_home_is_invisible_to_clients(actions in actions(true)) {
         let others = |one: &ClientAction| !matches!(one, ClientAction::FailStore(_) | ClientAction::Refuse(_));
         let (fenced, stayed) = transcript(actions, others, |one| matches!(one, ClientAction::Fence(_)));
         prop_assert_eq!(fenced, stayed);

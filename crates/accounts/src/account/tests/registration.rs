@@ -79,7 +79,7 @@ fn has_required_data(server: &TestServer, session: &str) -> bool {
 }
 
 #[test]
-fn what_features_keep_for_a_session_is_known_to_the_next_home() {
+fn session_data_of_features_survives_a_home_move() {
     let mut server = server();
     set_required_data(&mut server, ORCHARD);
     server.move_home("romeo@example.com");
@@ -87,7 +87,7 @@ fn what_features_keep_for_a_session_is_known_to_the_next_home() {
 }
 
 #[test]
-fn a_session_ends_about_which_something_cannot_be_read_that_a_filter_needs() {
+fn a_session_is_closed_if_its_required_feature_data_cannot_be_decoded() {
     let mut server = server();
     set_required_data(&mut server, ORCHARD);
     let sessions = server.registrations("romeo@example.com");
@@ -107,7 +107,7 @@ fn a_session_ends_about_which_something_cannot_be_read_that_a_filter_needs() {
 }
 
 #[test]
-fn sessions_that_register_once_more_are_there_once() {
+fn registering_a_session_twice_is_idempotent() {
     let mut server = server();
     let sessions = server.registrations("romeo@example.com");
     server.unload("romeo@example.com");
@@ -129,7 +129,7 @@ fn sessions_that_register_once_more_are_there_once() {
 }
 
 #[test]
-fn what_a_client_has_confirmed_is_not_handed_over_by_the_next_home() {
+fn confirmed_messages_are_not_redelivered_by_the_next_home() {
     let mut server = server();
     server.send(
         JULIET,
@@ -150,7 +150,7 @@ fn what_a_client_has_confirmed_is_not_handed_over_by_the_next_home() {
 
 proptest! {
     #[test]
-    fn damage_costs_the_session_at_most(place: prop::sample::Index, byte: u8) {
+    fn a_corrupt_registration_affects_at_most_its_own_session(place: prop::sample::Index, byte: u8) {
         let mut server = server();
         let mut sessions = server.registrations("romeo@example.com");
         server.unload("romeo@example.com");
@@ -165,7 +165,7 @@ proptest! {
 }
 
 #[test]
-fn a_session_that_goes_to_another_node_gets_nothing_before_what_is_older_rfc6120_s10_1() {
+fn a_suspended_session_gets_no_message_ahead_of_its_backlog_rfc6120_s10_1() {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     server.login(ORCHARD);
     for number in 0..70 {
@@ -186,7 +186,7 @@ fn chat(to: &str, number: usize) -> String {
 }
 
 #[test]
-fn a_late_announcement_of_a_crash_says_nothing_of_a_newer_session() {
+fn a_stale_crash_notice_does_not_affect_a_newer_session() {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     server.befriend(ORCHARD, JULIET);
     for client in [ORCHARD, SQUARE, JULIET] {

@@ -88,7 +88,7 @@ fn subscriptions_end_in_both_directions_with_one_push() {
 }
 
 #[test]
-fn requests_end_whoever_has_asked() {
+fn pending_subscription_requests_end_in_either_direction() {
     let mut server = server();
     server.send(
         ROMEO,
@@ -107,7 +107,7 @@ fn requests_end_whoever_has_asked() {
 }
 
 #[test]
-fn an_approval_ahead_is_not_for_whoever_gets_the_name_next() {
+fn a_pre_approval_does_not_pass_to_the_next_owner_of_the_jid() {
     let mut server = server();
     server.send(
         JULIET,
@@ -123,7 +123,7 @@ fn an_approval_ahead_is_not_for_whoever_gets_the_name_next() {
 }
 
 #[test]
-fn an_approval_that_is_taken_back_leaves_no_note() {
+fn a_cancelled_pre_approval_leaves_no_record() {
     let item = "<item jid='romeo@example.com' subscription='remove'/>";
     let query = format!("<query xmlns='jabber:iq:roster'>{item}</query>");
     for end in [
@@ -142,7 +142,7 @@ fn an_approval_that_is_taken_back_leaves_no_note() {
 }
 
 #[test]
-fn a_roster_that_cannot_be_written_keeps_the_note() {
+fn a_failed_roster_write_leaves_the_removal_to_be_retried() {
     let mut server = server();
     server.befriend(ROMEO, JULIET);
     let (romeo, juliet) = (bare("romeo@example.com"), bare("juliet@example.com"));
@@ -163,7 +163,7 @@ fn a_roster_that_cannot_be_written_keeps_the_note() {
 }
 
 #[test]
-fn only_the_host_can_say_that_an_account_is_removed() {
+fn only_the_host_can_announce_an_account_removal() {
     let mut server = server();
     server.befriend(ROMEO, JULIET);
     let item = "<item xmlns='jabber:iq:roster' jid='romeo@example.com' subscription='remove'/>";

@@ -188,7 +188,7 @@ fn a_full_roster_takes_no_further_contact() {
 }
 
 #[test]
-fn names_and_groups_have_a_bound_over_the_whole_roster() {
+fn names_and_groups_share_a_byte_limit_per_roster() {
     let mut server = TestServer::with(
         &["juliet", "romeo"],
         Config {
@@ -225,7 +225,7 @@ fn change(server: &mut TestServer, item: &str) -> u64 {
 }
 
 #[test]
-fn versions_bring_only_what_changed_in_order_by_s2_6_3() {
+fn a_known_version_gets_only_later_changes_in_order_by_s2_6_3() {
     let mut server = server();
     server.send(JULIET, &get(""));
     let mut added = ["a", "b", "c", "d"].map(|name| format!("<item jid='{name}@example.com'/>"));
@@ -259,7 +259,7 @@ fn versions_bring_only_what_changed_in_order_by_s2_6_3() {
 }
 
 #[test]
-fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
+fn an_unknown_version_gets_the_whole_roster_by_s2_6_3() {
     let mut server = server();
     server.send(JULIET, &get(""));
     change(&mut server, "<item jid='a@example.com'/>");
@@ -277,7 +277,7 @@ fn a_version_of_another_roster_brings_the_whole_one_by_s2_6_3() {
 }
 
 #[test]
-fn a_roster_whose_changes_were_counted_is_told_whole_once() {
+fn a_roster_with_a_legacy_counter_version_is_sent_in_full_once() {
     use futures_util::FutureExt;
     use rookery_storage::{Fence, RosterStore, RosterUpdate, RosterWrite};
     let mut server = TestServer::new(&["juliet", "romeo"]);
@@ -316,7 +316,7 @@ fn a_roster_whose_changes_were_counted_is_told_whole_once() {
 }
 
 #[test]
-fn versions_older_than_the_oldest_tombstone_bring_the_whole_roster() {
+fn a_version_older_than_the_oldest_tombstone_gets_the_whole_roster() {
     let mut server = server();
     server.send(JULIET, &get(""));
     for name in 0..200 {
@@ -345,7 +345,7 @@ fn versions_older_than_the_oldest_tombstone_bring_the_whole_roster() {
 }
 
 #[test]
-fn a_store_that_fails_changes_nothing() {
+fn a_store_failure_leaves_the_roster_unchanged() {
     let mut server = server();
     server.send(JULIET, &get(""));
     server.clear_received();

@@ -198,7 +198,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn what_was_accepted_reaches_somebody_under_one_id_and_in_order(actions in actions()) {
+    fn every_accepted_message_is_delivered_in_order_with_one_id(actions in actions()) {
         let mut checker = DeliveryChecker::new();
         for one in actions {
             checker.apply(one);

@@ -24,7 +24,7 @@ fn presence(kind: &str, from: &str, to: &str) -> String {
 }
 
 #[test]
-fn request_and_approval_by_s3_1() {
+fn subscription_request_and_approval_update_both_rosters_by_s3_1() {
     let mut server = server();
     server.send(
         ROMEO,
@@ -69,7 +69,7 @@ fn request_and_approval_by_s3_1() {
 }
 
 #[test]
-fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
+fn pending_request_is_delivered_once_to_each_resource_that_becomes_available_by_s3_1_3() {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     server.login(ROMEO);
     for status in ["first", "second"] {
@@ -125,7 +125,7 @@ fn request_waits_for_the_next_available_resource_and_is_given_once_by_s3_1_3() {
 }
 
 #[test]
-fn cancellation_by_s3_2() {
+fn cancelling_a_subscription_updates_both_rosters_by_s3_2() {
     let mut server = server();
     server.befriend(ROMEO, JULIET);
     server.send(
@@ -162,7 +162,7 @@ fn cancellation_by_s3_2() {
 }
 
 #[test]
-fn unsubscribing_by_s3_3() {
+fn unsubscribing_updates_both_rosters_by_s3_3() {
     let mut server = server();
     server.befriend(ROMEO, JULIET);
     server.send(
@@ -178,11 +178,7 @@ fn unsubscribing_by_s3_3() {
         received[1],
         presence("unavailable", JULIET, "romeo@example.com")
     );
-    assert_eq!(
-        received.len(),
-        2,
-        "the automatic reply is not delivered"
-    );
+    assert_eq!(received.len(), 2, "the automatic reply is not delivered");
     let received = server.received(JULIET);
     assert_eq!(
         received[0],
@@ -223,7 +219,7 @@ fn removal_ends_both_subscriptions_by_s2_5_2() {
 }
 
 #[test]
-fn approval_ahead_by_s3_4() {
+fn pre_approval_grants_a_later_request_by_s3_4() {
     let mut server = server();
     server.send(
         JULIET,
@@ -269,7 +265,7 @@ fn approval_ahead_by_s3_4() {
 }
 
 #[test]
-fn approval_ahead_can_be_taken_back_by_s3_2_2() {
+fn pre_approval_can_be_cancelled_by_s3_2_2() {
     let mut server = server();
     server.send(
         JULIET,
@@ -306,7 +302,7 @@ fn repeated_request_of_a_subscriber_is_granted_by_s3_1_3() {
 }
 
 #[test]
-fn request_for_nobody_stays_open_and_abroad_is_answered() {
+fn request_to_an_unknown_account_stays_pending_and_to_an_unreachable_server_bounces() {
     let mut server = server();
     server.send(
         ROMEO,
@@ -358,7 +354,7 @@ fn too_many_requests_are_refused() {
 }
 
 #[test]
-fn a_request_that_was_lost_on_its_way_is_sent_again_at_the_next_login() {
+fn a_request_resent_at_login_is_not_delivered_twice() {
     let mut server = TestServer::new(&["romeo", "juliet"]);
     server.login(ROMEO);
     server.send(

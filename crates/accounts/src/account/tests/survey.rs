@@ -55,7 +55,7 @@ fn got(server: &mut TestServer, client: &str) -> Vec<String> {
 }
 
 #[test]
-fn what_the_archive_has_is_owed_no_longer_and_the_rest_is_sent_by_xep0386() {
+fn bind2_skips_archived_offline_messages_and_delivers_the_rest_by_xep0386() {
     let mut server = server();
     send(&mut server, "1", "");
     send_unarchived(&mut server, "2");
@@ -75,7 +75,7 @@ fn what_the_archive_has_is_owed_no_longer_and_the_rest_is_sent_by_xep0386() {
 }
 
 #[test]
-fn what_comes_after_the_resource_is_bound_is_sent_by_xep0386() {
+fn messages_that_arrive_after_bind2_are_delivered_by_xep0386() {
     let mut server = server();
     send(&mut server, "1", "");
     bind(&mut server, "balcony");
@@ -85,7 +85,7 @@ fn what_comes_after_the_resource_is_bound_is_sent_by_xep0386() {
 }
 
 #[test]
-fn a_client_that_binds_by_rfc6120_gets_everything() {
+fn a_client_that_binds_by_rfc6120_gets_all_offline_messages() {
     let mut server = server();
     send(&mut server, "1", "");
     server.login_and_keep(BALCONY);
@@ -93,7 +93,7 @@ fn a_client_that_binds_by_rfc6120_gets_everything() {
 }
 
 #[test]
-fn what_another_session_has_stays_with_it() {
+fn bind2_leaves_the_unconfirmed_messages_of_another_session_owed() {
     let mut server = server();
     send(&mut server, "1", "");
     server.login_and_keep(CHAMBER);
@@ -105,7 +105,7 @@ fn what_another_session_has_stays_with_it() {
 }
 
 #[test]
-fn what_an_earlier_session_of_the_same_client_had_is_read_in_the_archive_too() {
+fn bind2_skips_archived_messages_returned_by_the_same_clients_old_session() {
     let mut server = server();
     let terms = BindParams {
         client: Some(ClientId::new([1; 16])),
@@ -124,13 +124,13 @@ fn what_an_earlier_session_of_the_same_client_had_is_read_in_the_archive_too() {
 }
 
 #[test]
-fn an_empty_archive_has_no_ends_by_xep0313_s5() {
+fn an_empty_archive_has_empty_metadata_by_xep0313_s5() {
     let mut server = server();
     assert_eq!(bind(&mut server, "balcony"), Some(Metadata::default()));
 }
 
 #[test]
-fn a_log_that_cannot_be_read_costs_no_login_and_no_message() {
+fn a_log_failure_neither_fails_bind2_nor_loses_messages() {
     let mut server = server();
     send(&mut server, "1", "");
     server.fail_store(true);

@@ -86,7 +86,7 @@ fn message(id: &str) -> String {
 }
 
 #[test]
-fn a_message_for_nobody_who_is_there_is_told_once_with_how_many_wait() {
+fn an_offline_message_is_reported_once_with_the_pending_count() {
     let (mut server, recorder) = recording_server();
     server.send(ROMEO, &message("1"));
     server.send(ROMEO, &message("2"));
@@ -94,7 +94,7 @@ fn a_message_for_nobody_who_is_there_is_told_once_with_how_many_wait() {
 }
 
 #[test]
-fn what_is_nothing_to_read_is_not_counted() {
+fn receipts_do_not_raise_the_pending_count() {
     let (mut server, recorder) = recording_server();
     let receipt = |id: &str| {
         format!(
@@ -117,7 +117,7 @@ fn what_is_nothing_to_read_is_not_counted() {
 }
 
 #[test]
-fn what_a_client_gets_or_is_about_to_get_is_not_told() {
+fn a_message_to_an_active_client_is_not_reported() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.indicate(JULIET, ClientState::Active);
@@ -127,7 +127,7 @@ fn what_a_client_gets_or_is_about_to_get_is_not_told() {
 }
 
 #[test]
-fn a_call_is_told_once_although_a_client_has_it() {
+fn a_jingle_call_is_reported_once_even_if_a_client_is_connected() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     let call = "<message to='juliet@example.com' type='chat' id='1'>\
@@ -143,7 +143,7 @@ fn a_call_is_told_once_although_a_client_has_it() {
 }
 
 #[test]
-fn what_a_client_did_not_get_before_it_went_is_told() {
+fn a_message_returned_at_disconnect_is_reported() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.send(ROMEO, &message("1"));
@@ -155,7 +155,7 @@ fn what_a_client_did_not_get_before_it_went_is_told() {
 const CHAMBER: &str = "juliet@example.com/chamber";
 
 #[test]
-fn a_message_that_two_sessions_return_in_turn_is_told_once() {
+fn a_message_returned_by_two_sessions_is_reported_once() {
     const GARDEN: &str = "juliet@example.com/garden";
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
@@ -177,7 +177,7 @@ fn a_message_that_two_sessions_return_in_turn_is_told_once() {
 }
 
 #[test]
-fn a_session_whose_end_is_queued_is_not_chosen_for_what_is_left() {
+fn a_session_that_is_about_to_end_does_not_get_the_backlog() {
     let (mut server, _) = recording_server();
     server.send(ROMEO, &message("1"));
     let ending = server.connect(JULIET);
@@ -207,7 +207,7 @@ fn send_to_detached(server: &mut TestServer, client: &str, id: &str) {
 }
 
 #[test]
-fn what_is_handed_to_a_client_that_is_away_is_told_at_once() {
+fn a_message_to_a_detached_session_is_reported_at_once() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.detach(JULIET, vec![]);
@@ -221,7 +221,7 @@ fn what_is_handed_to_a_client_that_is_away_is_told_at_once() {
 }
 
 #[test]
-fn what_a_client_has_not_confirmed_when_it_loses_its_connection_is_told_together_and_once() {
+fn unconfirmed_messages_are_reported_once_as_a_batch_on_detach() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.indicate(JULIET, ClientState::Active);
@@ -243,7 +243,7 @@ fn what_a_client_has_not_confirmed_when_it_loses_its_connection_is_told_together
 }
 
 #[test]
-fn what_a_client_that_is_there_has_is_told_only_when_that_loses_its_connection_too() {
+fn a_message_that_an_active_client_has_is_reported_only_when_it_detaches() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.login(CHAMBER);
@@ -260,7 +260,7 @@ fn what_a_client_that_is_there_has_is_told_only_when_that_loses_its_connection_t
 }
 
 #[test]
-fn a_client_that_is_away_keeps_no_other_from_being_called() {
+fn a_detached_session_does_not_suppress_the_report_for_another() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.login(CHAMBER);
@@ -274,7 +274,7 @@ fn a_client_that_is_away_keeps_no_other_from_being_called() {
 }
 
 #[test]
-fn what_only_a_client_has_that_nobody_looks_at_is_told_xep_0352() {
+fn a_message_that_only_inactive_clients_have_is_reported_xep_0352() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.login(CHAMBER);
@@ -296,7 +296,7 @@ fn what_only_a_client_has_that_nobody_looks_at_is_told_xep_0352() {
 }
 
 #[test]
-fn a_client_that_is_away_is_called_once_for_what_nobody_sees_on_the_other_xep_0352() {
+fn a_message_for_a_detached_and_an_inactive_session_is_reported_once_xep_0352() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.login(CHAMBER);
@@ -310,7 +310,7 @@ fn a_client_that_is_away_is_called_once_for_what_nobody_sees_on_the_other_xep_03
 }
 
 #[test]
-fn what_was_confirmed_before_the_home_heard_of_the_loss_is_not_told() {
+fn a_message_confirmed_before_the_detach_is_not_reported() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.indicate(JULIET, ClientState::Active);
@@ -322,7 +322,7 @@ fn what_was_confirmed_before_the_home_heard_of_the_loss_is_not_told() {
 }
 
 #[test]
-fn what_is_left_goes_to_a_client_that_is_there_rather_than_to_one_that_is_away() {
+fn returned_messages_go_to_a_connected_session_rather_than_a_detached_one() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.detach(JULIET, vec![]);
@@ -345,7 +345,7 @@ fn what_is_left_goes_to_a_client_that_is_there_rather_than_to_one_that_is_away()
 }
 
 #[test]
-fn the_rest_of_what_was_left_goes_on_to_a_client_that_is_there() {
+fn the_rest_of_the_backlog_moves_to_a_connected_session_on_detach() {
     let (mut server, _) = recording_server();
     for id in 0..100 {
         server.send(ROMEO, &message(&id.to_string()));
@@ -368,7 +368,7 @@ fn the_rest_of_what_was_left_goes_on_to_a_client_that_is_there() {
 }
 
 #[test]
-fn without_an_archive_what_is_for_a_client_that_is_away_is_kept_and_told() {
+fn without_an_archive_a_message_to_a_detached_session_is_logged_and_reported() {
     let (server, recorder) = recording_server();
     let mut server = server.without_archives();
     server.promised = false;
@@ -386,7 +386,7 @@ fn without_an_archive_what_is_for_a_client_that_is_away_is_kept_and_told() {
 }
 
 #[test]
-fn what_is_not_kept_and_only_a_client_has_that_goes_away_is_told() {
+fn an_unlogged_message_is_reported_when_its_only_recipient_detaches() {
     let (server, recorder) = recording_server();
     let mut server = server.without_archives();
     server.promised = false;
@@ -432,7 +432,7 @@ fn is_pushed(server: &mut TestServer, recorder: &PushRecorder) -> bool {
 }
 
 #[test]
-fn a_client_that_says_nothing_is_looked_at_for_a_while_after_somebody_wrote_on_it() {
+fn a_client_without_csi_counts_as_active_for_a_while_after_its_user_writes() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     assert!(is_pushed(&mut server, &recorder), "no user activity yet");
@@ -461,7 +461,7 @@ fn a_client_that_says_nothing_is_looked_at_for_a_while_after_somebody_wrote_on_i
 }
 
 #[test]
-fn a_client_that_says_when_nobody_looks_at_it_is_believed_xep_0352() {
+fn a_client_with_csi_counts_as_active_until_it_indicates_otherwise_xep_0352() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.indicate(JULIET, ClientState::Inactive);
@@ -476,7 +476,7 @@ fn a_client_that_says_when_nobody_looks_at_it_is_believed_xep_0352() {
 }
 
 #[test]
-fn a_client_that_was_lost_unnoticed_is_called_for_what_nobody_saw_on_another() {
+fn a_late_detach_reports_a_message_unless_an_active_client_got_it() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     server.login(CHAMBER);
@@ -499,7 +499,7 @@ fn a_client_that_was_lost_unnoticed_is_called_for_what_nobody_saw_on_another() {
 }
 
 #[test]
-fn what_is_not_kept_and_comes_to_a_client_that_nobody_looks_at_is_told() {
+fn an_unlogged_message_to_an_inactive_client_is_reported() {
     let (server, recorder) = recording_server();
     let mut server = server.without_archives();
     server.promised = false;
@@ -513,7 +513,7 @@ fn what_is_not_kept_and_comes_to_a_client_that_nobody_looks_at_is_told() {
 }
 
 #[test]
-fn answers_of_others_are_told_and_those_of_clients_are_not() {
+fn iq_replies_are_reported_unless_they_come_from_the_accounts_own_clients() {
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
     let iq =

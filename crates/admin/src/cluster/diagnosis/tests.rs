@@ -30,14 +30,14 @@ fn cluster(nodes: u64, silent: &[u64]) -> Cluster {
 }
 
 #[test]
-fn a_cluster_of_three_that_all_answer_is_well_and_bears_one_loss() {
+fn a_healthy_three_node_cluster_tolerates_one_failure() {
     let cluster = cluster(3, &[]);
     assert_eq!(cluster.problems(), Vec::<String>::new());
     assert_eq!(cluster.spare(), Some(1));
 }
 
 #[test]
-fn a_silent_node_is_named_with_what_it_means() {
+fn an_unresponsive_node_is_reported_with_its_effect_on_the_quorum() {
     let problems = cluster(3, &[2]).problems();
     assert!(
         problems[0].contains("one more stops the cluster"),
@@ -60,7 +60,7 @@ fn a_silent_node_is_named_with_what_it_means() {
 }
 
 #[test]
-fn a_voter_that_answers_and_does_not_serve_is_no_spare() {
+fn a_voter_that_is_not_serving_adds_no_fault_tolerance() {
     for state in [
         State::Joining,
         State::NotReady,
@@ -122,7 +122,7 @@ fn a_store_that_does_not_answer_is_a_problem() {
 }
 
 #[test]
-fn a_node_that_was_taken_out_says_so() {
+fn a_removed_node_reports_its_removal() {
     let mut cluster = cluster(3, &[]);
     cluster.seen_by = 9;
     let problems = cluster.problems();
@@ -133,7 +133,7 @@ fn a_node_that_was_taken_out_says_so() {
 }
 
 #[test]
-fn what_would_cost_the_majority_is_refused() {
+fn a_removal_that_would_lose_the_quorum_is_refused() {
     let refused = cluster(3, &[2]).may_remove(3).unwrap_err();
     assert!(
         refused.contains("2 voters are left, of which 1 answer"),
@@ -159,7 +159,7 @@ fn what_would_cost_the_majority_is_refused() {
 }
 
 #[test]
-fn of_two_nodes_the_one_that_votes_may_go_too() {
+fn the_only_voter_of_two_nodes_may_be_removed() {
     let mut cluster = cluster(2, &[]);
     cluster.nodes[1].votes = false;
     let allowed = cluster.may_remove(1).unwrap();
@@ -169,7 +169,7 @@ fn of_two_nodes_the_one_that_votes_may_go_too() {
 }
 
 #[test]
-fn the_last_node_that_serves_stays() {
+fn the_last_serving_node_cannot_be_removed_or_drained() {
     assert!(cluster(1, &[]).may_remove(1).is_err());
     let mut cluster = cluster(3, &[]);
     cluster.nodes[0].state = State::Draining;
@@ -183,7 +183,7 @@ fn the_last_node_that_serves_stays() {
 }
 
 #[test]
-fn the_best_successor_serves_and_has_most_of_the_log() {
+fn the_next_leader_is_the_most_up_to_date_serving_voter() {
     let mut cluster = cluster(4, &[]);
     cluster.nodes[2].applied = Some(501);
     cluster.nodes[3].applied = Some(502);

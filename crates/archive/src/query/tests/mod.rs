@@ -178,7 +178,7 @@ const ROMEO: &str = "romeo@montague.lit/orchard";
 const NURSE: &str = "nurse@capulet.lit/chamber";
 
 #[test]
-fn messages_come_in_order_and_as_they_were_s4_2() {
+fn messages_are_returned_in_order_and_unchanged_s4_2() {
     let archive = TestArchive::with(&[ROMEO, NURSE]);
     let query = Query {
         query_id: Some("f27".into()),
@@ -222,7 +222,7 @@ fn an_empty_archive_answers_with_nothing_s4_1() {
 }
 
 #[test]
-fn pages_lead_forwards_and_backwards_s4_3() {
+fn paging_works_forwards_and_backwards_s4_3() {
     let archive = TestArchive::with(&[ROMEO; 7]);
     assert_eq!(archive.places(Query::default()), (vec![0, 1, 2], false));
     assert_eq!(
@@ -265,7 +265,7 @@ fn pages_lead_forwards_and_backwards_s4_3() {
 }
 
 #[test]
-fn a_page_by_its_index_says_it_xep0059_s2_6() {
+fn a_page_requested_by_index_reports_its_index_xep0059_s2_6() {
     let archive = TestArchive::with(&[ROMEO; 3]);
     let index = |place| {
         let ends = archive.ask(page(2, place)).unwrap().finish.page.ends;
@@ -278,7 +278,7 @@ fn a_page_by_its_index_says_it_xep0059_s2_6() {
 }
 
 #[test]
-fn a_flipped_page_is_the_same_page_s4_3_4() {
+fn a_flipped_page_has_the_same_messages_in_reverse_s4_3_4() {
     let archive = TestArchive::with(&[ROMEO; 7]);
     for (place, forward) in [
         (PagePosition::First, [0, 1, 2]),
@@ -384,7 +384,7 @@ fn messages_are_found_by_id_s4_1_3() {
 }
 
 #[test]
-fn large_messages_that_are_named_come_on_several_pages_s4_1_3() {
+fn large_messages_requested_by_id_span_several_pages_s4_1_3() {
     let mut archive = TestArchive::with(&[ROMEO]);
     for number in 1..6 {
         let body = "x".repeat(message_log::PAGE_BYTES / 2 + 1);
@@ -465,7 +465,7 @@ fn ids_that_are_not_in_the_archive_are_errors_s4_1_3_s4_3_2() {
 }
 
 #[test]
-fn number_of_messages_is_told_without_them_xep0059_s2_7() {
+fn max_zero_returns_only_the_count_xep0059_s2_7() {
     let archive = TestArchive::with(&[ROMEO, NURSE, ROMEO]);
     let count = |query| {
         let got = archive.ask(query).unwrap();
@@ -507,7 +507,7 @@ fn number_of_messages_is_told_without_them_xep0059_s2_7() {
 }
 
 #[test]
-fn what_cannot_be_answered_is_refused() {
+fn unsupported_or_oversized_queries_are_refused() {
     let archive = TestArchive::with(&[ROMEO]);
     let node = Query {
         node: Some("princely_musings".into()),
@@ -526,7 +526,7 @@ fn what_cannot_be_answered_is_refused() {
 }
 
 #[test]
-fn nobody_reads_the_archive_of_somebody_else_s8_1() {
+fn querying_another_users_archive_is_forbidden_s8_1() {
     let asker = jid("romeo@montague.lit/orchard");
     let context = QueryParties {
         archive: &juliet(),
@@ -537,7 +537,7 @@ fn nobody_reads_the_archive_of_somebody_else_s8_1() {
 }
 
 #[test]
-fn an_answer_to_another_question_is_an_internal_error() {
+fn a_mismatched_log_result_is_an_internal_error() {
     let asker = jid("juliet@capulet.lit/chamber");
     let context = QueryParties {
         archive: &juliet(),
@@ -549,7 +549,7 @@ fn an_answer_to_another_question_is_an_internal_error() {
 }
 
 #[test]
-fn metadata_tells_the_ends_of_the_archive_s5() {
+fn metadata_reports_the_first_and_last_message_s5() {
     let archive = TestArchive::with(&[ROMEO; 3]);
     let span = archive
         .runtime

@@ -58,7 +58,7 @@ fn model(archive: &TestArchive, correspondents: &[&str], query: &Query) -> (Vec<
 
 proptest! {
     #[test]
-    fn every_query_is_answered_as_the_standard_says(
+    fn every_query_matches_the_reference_model(
         whom in prop::collection::vec(any::<bool>(), 1..12),
         with in prop::option::of(any::<bool>()),
         times in (prop::option::of(0_i64..12), prop::option::of(0_i64..12)),

@@ -226,7 +226,8 @@ fn peer_messages(now: Instant) -> BoxedStrategy<PeerMessage> {
     ];
     prop_oneof![
         contents.prop_map(PeerMessage::Stanzas),
-        (sessions(), from_session(now)).prop_map(|(session, from_session)| PeerMessage::FromSession(session, from_session)),
+        (sessions(), from_session(now))
+            .prop_map(|(session, from_session)| PeerMessage::FromSession(session, from_session)),
         (sessions(), to_session(now))
             .prop_map(|(session, to_session)| PeerMessage::ToSession(session, to_session)),
         (accounts(), vec(registrations(), 0..4))
@@ -266,7 +267,7 @@ fn sent(envelope: &Envelope, now: Instant) -> Result<DecodedMessage, String> {
 
 proptest! {
     #[test]
-    fn a_letter_says_the_same_on_the_other_node(
+    fn peer_messages_round_trip(
         (now, peer_message) in Just(now()).prop_flat_map(|now| (Just(now), peer_messages(now))),
         credit in option::of((0..1_000_000_u64, any::<bool>())),
     ) {
@@ -280,7 +281,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_whatever_cause_more_than_an_error(bytes: Vec<u8>) {
+    fn arbitrary_bytes_never_cause_a_panic(bytes: Vec<u8>) {
         if let Ok(peer_message) = wire::PeerMessage::decode(&*bytes) {
             let _read = open(peer_message, now());
         }
@@ -343,7 +344,7 @@ fn golden_bytes_are_written_and_read() {
 }
 
 #[test]
-fn texts_of_a_batch_share_memory() {
+fn strings_of_a_batch_share_one_buffer() {
     let now = now();
     let mut writer = Writer::new(now);
     let mut envelope = |id: &str| {

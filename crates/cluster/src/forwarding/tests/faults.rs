@@ -27,7 +27,7 @@ fn large_message(number: u64) -> Envelope {
 }
 
 #[tokio::test]
-async fn a_letter_may_be_longer_than_the_four_megabytes_that_the_library_takes_by_itself() {
+async fn a_peer_message_may_exceed_the_default_grpc_limit_of_4_mb() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let known = Bytes::from(vec![7; 5 << 20]);
     let session = SessionKey {
@@ -43,7 +43,7 @@ async fn a_letter_may_be_longer_than_the_four_megabytes_that_the_library_takes_b
 }
 
 #[tokio::test]
-async fn letters_go_by_another_connection_when_theirs_has_fallen_silent() {
+async fn messages_use_a_new_connection_when_the_old_one_stalls() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
     let credit = credit();
@@ -70,7 +70,7 @@ async fn letters_go_by_another_connection_when_theirs_has_fallen_silent() {
 }
 
 #[tokio::test]
-async fn a_node_that_takes_nothing_holds_up_nobody_and_little_is_on_the_way_to_it() {
+async fn a_stalled_peer_gets_a_bounded_window_and_blocks_no_other_peer() {
     const THIRD: NodeId = NodeId(3);
     let settings = QueueLimits {
         messages: usize::MAX,

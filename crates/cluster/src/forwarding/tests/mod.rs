@@ -1,7 +1,7 @@
 //! Tests of message forwarding between two nodes over loopback.
 
-mod nodes;
 mod faults;
+mod nodes;
 mod probes;
 
 use std::sync::Arc;
@@ -51,7 +51,7 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 #[tokio::test]
-async fn letters_arrive_in_order_each_with_its_number_and_a_permit() {
+async fn peer_messages_arrive_in_order_with_a_number_and_a_permit() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     for number in 1..=1000 {
         let posted = first.forwarder.post(SECOND, message(number)).unwrap();
@@ -82,7 +82,7 @@ async fn letters_arrive_in_order_each_with_its_number_and_a_permit() {
 }
 
 #[tokio::test]
-async fn a_letter_is_settled_when_its_permit_is_dropped_whatever_comes_before_it() {
+async fn dropping_a_permit_settles_its_message_out_of_order() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     for number in 1..=2 {
@@ -103,7 +103,7 @@ async fn a_letter_is_settled_when_its_permit_is_dropped_whatever_comes_before_it
 }
 
 #[tokio::test]
-async fn what_a_node_has_not_begun_is_taken_back_and_not_settled_by_it() {
+async fn unprocessed_messages_are_taken_back_unsettled() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     for number in 1..=3 {
@@ -129,7 +129,7 @@ async fn what_a_node_has_not_begun_is_taken_back_and_not_settled_by_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn letters_arrive_once_however_often_the_connection_breaks() {
+async fn peer_messages_arrive_exactly_once_across_reconnects() {
     const MESSAGES: u64 = 30_000;
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let wire = first.wire_to(SECOND).await;
@@ -182,7 +182,7 @@ async fn an_error_that_holds_its_senders_credit_is_never_refused() {
 }
 
 #[tokio::test]
-async fn too_many_letters_are_refused_unless_they_cannot_be() {
+async fn a_full_queue_rejects_stanzas_but_accepts_a_bind() {
     let settings = QueueLimits {
         messages: 10,
         bytes: 1 << 20,
@@ -213,7 +213,7 @@ async fn too_many_letters_are_refused_unless_they_cannot_be() {
 }
 
 #[tokio::test]
-async fn what_a_run_has_not_settled_comes_back_when_it_is_over() {
+async fn unsettled_messages_are_returned_when_the_peers_run_ends() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     for number in 1..=5 {
@@ -234,7 +234,11 @@ async fn what_a_run_has_not_settled_comes_back_when_it_is_over() {
     assert_eq!(back.iter().map(id).collect::<Vec<_>>(), [1, 2, 4, 5]);
     let refused = first.forwarder.post(SECOND, message(6)).unwrap_err();
     assert_eq!(id(&refused), 6);
-    assert_eq!(first.forwarder.settled(SECOND), 0, "the messages are being returned");
+    assert_eq!(
+        first.forwarder.settled(SECOND),
+        0,
+        "the messages are being returned"
+    );
     until("its task has ended", || first.scope.running() < tasks).await;
 
     let mut third = ForwardingNode::start(3, QueueLimits::default(), second.view.clone()).await;
@@ -245,7 +249,7 @@ async fn what_a_run_has_not_settled_comes_back_when_it_is_over() {
 }
 
 #[tokio::test]
-async fn letters_wait_until_the_table_is_as_new_as_that_of_their_sender() {
+async fn messages_wait_until_the_receivers_table_has_caught_up() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     first.view.apply(7);
     first.forwarder.post(SECOND, message(1)).unwrap();
@@ -256,7 +260,7 @@ async fn letters_wait_until_the_table_is_as_new_as_that_of_their_sender() {
 }
 
 #[tokio::test]
-async fn a_run_that_is_over_is_not_listened_to() {
+async fn messages_from_an_ended_run_are_ignored() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     first.forwarder.post(SECOND, message(1)).unwrap();
     drop(second.next().await);
@@ -269,7 +273,7 @@ async fn a_run_that_is_over_is_not_listened_to() {
 }
 
 #[tokio::test]
-async fn what_is_dropped_by_a_node_that_stops_is_not_settled() {
+async fn messages_dropped_by_a_stopping_node_are_not_settled() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();
@@ -281,7 +285,7 @@ async fn what_is_dropped_by_a_node_that_stops_is_not_settled() {
 }
 
 #[tokio::test]
-async fn an_exiting_node_waits_until_its_peer_knows_what_is_settled() {
+async fn an_exiting_node_waits_until_its_settlements_reach_the_peer() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     let credit = credit();
     first.forwarder.post(SECOND, credited(1, &credit)).unwrap();

@@ -21,7 +21,7 @@ fn has_measured(end: &ForwardingNode, count: u32) -> bool {
 }
 
 #[tokio::test]
-async fn a_probe_is_back_when_the_other_node_has_settled_it() {
+async fn a_probe_succeeds_when_the_peer_settles_it() {
     let (first, mut second) = ForwardingNode::two(QueueLimits::default()).await;
     tokio::join!(until_counted(&first, "ok"), async {
         drop(second.next().await);
@@ -30,7 +30,7 @@ async fn a_probe_is_back_when_the_other_node_has_settled_it() {
 }
 
 #[tokio::test]
-async fn a_probe_is_lost_when_too_much_waits_for_the_other_node() {
+async fn a_probe_is_lost_when_the_peer_queue_is_full() {
     let full = QueueLimits {
         messages: 0,
         bytes: 0,

@@ -42,7 +42,7 @@ fn open(directory: &Path) -> Result<Log, LogError> {
 }
 
 #[test]
-fn log_and_table_do_what_the_library_demands_of_them() {
+fn log_and_state_machine_pass_the_openraft_suite() {
     Suite::test_all(TestStoreBuilder).unwrap();
 }
 
@@ -66,7 +66,7 @@ async fn indices(log: &Log) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn what_was_synced_is_there_after_a_restart() {
+async fn synced_entries_and_the_vote_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = open(directory.path()).unwrap();
     assert!(log.is_empty());
@@ -85,7 +85,7 @@ async fn what_was_synced_is_there_after_a_restart() {
 }
 
 #[tokio::test]
-async fn another_node_gets_entries_in_parts_that_arrive_between_two_heartbeats() {
+async fn replication_reads_entries_in_batches_of_bounded_size() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = open(directory.path()).unwrap();
     let long = (0..10).map(|index| long(index, if index == 9 { 5 << 20 } else { 80 << 10 }));
@@ -102,7 +102,7 @@ async fn another_node_gets_entries_in_parts_that_arrive_between_two_heartbeats()
 }
 
 #[tokio::test]
-async fn what_a_crash_left_half_written_is_no_entry_and_the_next_takes_its_place() {
+async fn a_torn_record_is_discarded_and_overwritten() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = open(directory.path()).unwrap();
     log.blocking_append(entries(0..3)).await.unwrap();
@@ -119,7 +119,7 @@ async fn what_a_crash_left_half_written_is_no_entry_and_the_next_takes_its_place
 }
 
 #[tokio::test]
-async fn a_log_that_is_damaged_before_whole_records_is_refused() {
+async fn a_log_with_damage_before_intact_records_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = open(directory.path()).unwrap();
     log.blocking_append(entries(0..3)).await.unwrap();
@@ -156,7 +156,7 @@ async fn without_the_end_of_its_first_segment(
 }
 
 #[tokio::test]
-async fn zeros_at_the_end_of_the_first_of_two_segments_are_no_damage() {
+async fn a_torn_tail_of_an_earlier_segment_is_tolerated() {
     for end in [&[0; 40][..], &[40, 0, 0, 0, 1, 2, 3, 4, 5]] {
         let (_directory, log) = without_the_end_of_its_first_segment(end, 3..5).await;
         assert_eq!(indices(&log.unwrap()).await, [0, 1, 2, 3, 4]);
@@ -164,7 +164,7 @@ async fn zeros_at_the_end_of_the_first_of_two_segments_are_no_damage() {
 }
 
 #[tokio::test]
-async fn a_log_without_entries_of_its_first_segment_is_refused() {
+async fn a_gap_between_segments_is_refused() {
     let (_directory, log) = without_the_end_of_its_first_segment(&[0; 40], 4..5).await;
     assert!(matches!(log, Err(LogError::Damaged { at: 1.., .. })));
 }
@@ -174,7 +174,7 @@ const DIRECTORY_VAR: &str = "ROOKERY_TEST_RAFT_LOG";
 
 /// Fills a segment so that its last record needs no sync. The next test runs this as a child process.
 #[tokio::test]
-async fn a_segment_is_filled_where_the_variable_says() {
+async fn child_process_fills_a_segment() {
     let Some(directory) = std::env::var_os(DIRECTORY_VAR).map(PathBuf::from) else {
         return;
     };
@@ -189,7 +189,7 @@ async fn a_segment_is_filled_where_the_variable_says() {
 #[test]
 fn a_segment_is_synced_before_the_next_one_begins() {
     let disk = Disk::new().unwrap();
-    let test = "raft::log::tests::a_segment_is_filled_where_the_variable_says";
+    let test = "raft::log::tests::child_process_fills_a_segment";
     let process = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", test])
         .envs(disk.environment())
@@ -205,7 +205,7 @@ fn a_segment_is_synced_before_the_next_one_begins() {
 }
 
 #[tokio::test]
-async fn segments_whose_entries_are_not_needed_go() {
+async fn purging_deletes_obsolete_segments() {
     let directory = tempfile::tempdir().unwrap();
     let mut log = open(directory.path()).unwrap();
     log.save_vote(&Vote::new(3, 7)).await.unwrap();

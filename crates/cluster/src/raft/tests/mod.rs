@@ -23,7 +23,7 @@ fn nothing() -> bytes::Bytes {
 
 /// openraft sends no heartbeats while it waits for the disk, and many proposals synced one by one take long.
 #[tokio::test(start_paused = true)]
-async fn a_leader_with_a_slow_disk_keeps_its_place_however_many_propose_at_once() {
+async fn a_leader_with_a_slow_disk_stays_leader_under_concurrent_proposals() {
     const NODES: usize = 20;
     let group = Group::bootstrap([Duration::from_millis(500); 3]).await;
     let leader = &group.members[0];
@@ -41,7 +41,7 @@ async fn a_leader_with_a_slow_disk_keeps_its_place_however_many_propose_at_once(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_whose_disk_hangs_holds_up_nobody_and_elects_nobody() {
+async fn a_follower_with_a_stalled_disk_blocks_no_commit_and_starts_no_election() {
     let hangs = Duration::from_secs(10);
     let group = Group::bootstrap([Duration::ZERO, Duration::ZERO, hangs]).await;
     let leader = &group.members[0];
@@ -61,7 +61,7 @@ async fn a_follower_whose_disk_hangs_holds_up_nobody_and_elects_nobody() {
 
 /// A snapshot with millions of sessions takes seconds to load, and heartbeats must be answered meanwhile.
 #[tokio::test]
-async fn a_table_that_comes_is_read_where_it_holds_up_nobody() {
+async fn installing_a_snapshot_does_not_block_the_runtime() {
     let (_there, mut from) = group::machine();
     let (_here, mut to) = group::machine();
     let snapshot = from.get_snapshot_builder().await.build_snapshot().await;
@@ -74,7 +74,7 @@ async fn a_table_that_comes_is_read_where_it_holds_up_nobody() {
 
 /// The paused clock does not advance during file writes, so the timeout proves that the second snapshot is blocked.
 #[tokio::test(start_paused = true)]
-async fn a_table_that_comes_again_is_not_written_over_the_one_that_is_being_read() {
+async fn a_resent_snapshot_does_not_overwrite_the_one_being_read() {
     let directory = tempfile::tempdir().unwrap();
     let incoming = SnapshotReceiver::new(directory.path());
     let header = SnapshotHeader {

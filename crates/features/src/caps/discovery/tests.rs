@@ -151,7 +151,7 @@ fn client_is_asked_about_the_node_that_it_announces_by_s6_2() {
 }
 
 #[test]
-fn answer_with_the_right_hash_holds_for_everybody_by_s5_4() {
+fn a_verified_answer_is_shared_with_all_accounts_by_s5_4() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:tune+notify", "urn:example:a"]);
@@ -184,7 +184,7 @@ fn answer_with_the_right_hash_holds_for_everybody_by_s5_4() {
 }
 
 #[test]
-fn clients_that_log_in_at_the_same_time_share_what_the_first_answers() {
+fn concurrent_logins_share_one_cache_entry() {
     let fixture = TestHost::new();
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
@@ -200,7 +200,7 @@ fn clients_that_log_in_at_the_same_time_share_what_the_first_answers() {
 }
 
 #[test]
-fn client_that_announces_the_same_again_is_not_asked_again_by_s8_2() {
+fn unchanged_caps_are_not_queried_again_by_s8_2() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:a"]);
@@ -216,7 +216,7 @@ fn client_that_announces_the_same_again_is_not_asked_again_by_s8_2() {
 }
 
 #[test]
-fn client_that_changes_is_asked_again_and_late_answers_do_not_count_by_s6_1() {
+fn changed_caps_are_queried_again_and_stale_answers_are_ignored_by_s6_1() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let [before, after] = [info(&["urn:example:a"]), info(&["urn:example:b"])];
@@ -229,7 +229,7 @@ fn client_that_changes_is_asked_again_and_late_answers_do_not_count_by_s6_1() {
 }
 
 #[test]
-fn nothing_is_known_any_more_of_a_session_that_has_gone() {
+fn caps_of_an_unavailable_session_are_dropped() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let truth = info(&["urn:example:a"]);
@@ -244,7 +244,7 @@ fn nothing_is_known_any_more_of_a_session_that_has_gone() {
 }
 
 #[test]
-fn answer_with_another_hash_is_believed_of_nobody_by_s5_4() {
+fn an_answer_with_a_mismatched_hash_is_discarded_by_s5_4() {
     let fixture = TestHost::new();
     let truth = info(&["urn:example:a"]);
     let ver = verification_string(&truth);
@@ -261,7 +261,7 @@ fn answer_with_another_hash_is_believed_of_nobody_by_s5_4() {
 }
 
 #[test]
-fn answer_that_hides_features_is_believed_of_nobody_else_by_s9_3() {
+fn an_ambiguous_answer_applies_only_to_its_own_session_by_s9_3() {
     let fixture = TestHost::new();
     let truth = info(&["urn:example:a", "urn:example:b+notify"]);
     let ver = verification_string(&truth);
@@ -277,7 +277,7 @@ fn answer_that_hides_features_is_believed_of_nobody_else_by_s9_3() {
 }
 
 #[test]
-fn ill_formed_and_large_answers_and_refusals_tell_nothing() {
+fn ill_formed_oversized_and_error_answers_are_discarded() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let twice = info(&["urn:example:a", "urn:example:a"]);
@@ -303,7 +303,7 @@ fn ill_formed_and_large_answers_and_refusals_tell_nothing() {
 }
 
 #[test]
-fn what_cannot_be_verified_holds_for_one_session_by_s5_4() {
+fn unverifiable_caps_apply_to_one_session_by_s5_4() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let sha3 = format!("<presence>{}</presence>", hashed("sha3-256", "x"));
@@ -336,7 +336,7 @@ fn what_cannot_be_verified_holds_for_one_session_by_s5_4() {
 }
 
 #[test]
-fn announcements_that_say_nothing_bring_about_no_question() {
+fn invalid_caps_elements_trigger_no_query() {
     let fixture = TestHost::new();
     let mut juliet = CapsAccount::new(&fixture, "juliet");
     let long = "x".repeat(1025);
@@ -355,7 +355,7 @@ fn announcements_that_say_nothing_bring_about_no_question() {
 }
 
 #[test]
-fn what_was_forgotten_is_asked_for_again() {
+fn evicted_caps_are_queried_again() {
     let mut config = Config::default();
     config.caps.cache_bytes = 64 * 1024;
     let fixture = TestHost::with_config(&config);
@@ -425,7 +425,7 @@ fn answer(kind: usize, behaviour: Behaviour) -> Option<Result<Option<Element>, S
 proptest! {
     /// An honest session has its true capabilities or none, regardless of other clients.
     #[test]
-    fn nobody_makes_anybody_believe_something_of_somebody_else(
+    fn no_client_can_poison_the_caps_of_another(
         steps in prop::collection::vec((0_usize..3, 0_usize..2, 0_usize..3, behaviour()), 0..40)
     ) {
         let fixture = TestHost::new();

@@ -19,11 +19,14 @@ fn hosts_that_do_not_allow_lists_have_none() {
     fixture.host = Arc::new(montague());
     assert_eq!(fixture.get(""), Err(Condition::ServiceUnavailable));
     let list = "<list name='a'><item action='deny' order='1'/></list>";
-    assert_eq!(fixture.set(BALCONY, list), Err(Condition::ServiceUnavailable));
+    assert_eq!(
+        fixture.set(BALCONY, list),
+        Err(Condition::ServiceUnavailable)
+    );
 }
 
 #[test]
-fn lists_are_named_and_shown_by_s2_3() {
+fn lists_can_be_enumerated_and_retrieved_by_s2_3() {
     let mut fixture = PrivacyAccount::new().with_default(
         "<item type='jid' value='tybalt@example.com' action='deny' order='1'/><item action='allow' order='2'/>",
     );
@@ -60,7 +63,7 @@ fn lists_are_named_and_shown_by_s2_3() {
 }
 
 #[test]
-fn what_is_wrong_with_a_list_is_said_by_s2_1() {
+fn invalid_items_get_their_error_conditions_by_s2_1() {
     let mut fixture = PrivacyAccount::new();
     for (items, condition) in [
         ("<item order='1'/>", Condition::BadRequest),
@@ -103,7 +106,7 @@ fn what_is_wrong_with_a_list_is_said_by_s2_1() {
 }
 
 #[test]
-fn requests_are_about_one_list_that_is_there_by_s2_1() {
+fn a_set_must_name_exactly_one_existing_list_by_s2_1() {
     let mut fixture = PrivacyAccount::new();
     for request in [
         "",
@@ -132,7 +135,7 @@ fn requests_are_about_one_list_that_is_there_by_s2_1() {
 }
 
 #[test]
-fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
+fn items_match_by_jid_group_subscription_or_fall_through_by_s2_1() {
     for (matcher, denied) in [
         ("type='jid' value='tybalt@example.com/pda'", vec![TYBALT]),
         ("type='jid' value='tybalt@example.com'", vec![TYBALT]),
@@ -178,7 +181,7 @@ fn items_name_addresses_groups_subscriptions_and_everybody_by_s2_1() {
 }
 
 #[test]
-fn items_are_about_kinds_of_stanzas_by_s2_9_to_s2_13() {
+fn items_apply_to_the_named_stanza_kinds_by_s2_9_to_s2_13() {
     for (about, passes) in [
         ("<message/>", "ipsMP"),
         ("<iq/>", "mpsMP"),
@@ -199,7 +202,7 @@ fn items_are_about_kinds_of_stanzas_by_s2_9_to_s2_13() {
 }
 
 #[test]
-fn first_item_in_their_order_decides_and_without_one_it_passes_by_s2_2() {
+fn the_first_matching_item_decides_and_the_default_is_allow_by_s2_2() {
     let fixture = PrivacyAccount::new().with_default(
         "<item action='deny' order='9'/>\
          <item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
@@ -210,12 +213,13 @@ fn first_item_in_their_order_decides_and_without_one_it_passes_by_s2_2() {
     assert_eq!(fixture.passes("nurse@example.com/hall"), "mipsMP");
     assert_eq!(fixture.passes(ROMEO), "mipsMP");
     assert_eq!(fixture.passes("paris@example.org/x"), "");
-    let fixture = PrivacyAccount::new().with_default("<item type='jid' value='a.lit' action='deny' order='1'/>");
+    let fixture = PrivacyAccount::new()
+        .with_default("<item type='jid' value='a.lit' action='deny' order='1'/>");
     assert_eq!(fixture.passes(ROMEO), "mipsMP");
 }
 
 #[test]
-fn resources_of_the_account_and_its_server_are_never_kept_out_by_s2_1() {
+fn own_resources_and_the_own_server_are_never_blocked_by_s2_1() {
     let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
     for own in [CHAMBER, "juliet@montague.lit", "montague.lit"] {
         assert_eq!(fixture.passes(own), "mipsMP", "{own}");
@@ -223,7 +227,7 @@ fn resources_of_the_account_and_its_server_are_never_kept_out_by_s2_1() {
 }
 
 #[test]
-fn who_is_kept_out_finds_nobody_and_whom_one_keeps_out_cannot_be_written_to_by_s2_14() {
+fn blocked_inbound_and_outbound_stanzas_bounce_or_are_dropped_by_s2_14() {
     let fixture = PrivacyAccount::new().with_default("<item action='deny' order='1'/>");
     let account = "juliet@montague.lit";
     let unavailable = Verdict::Refuse(Condition::ServiceUnavailable.into());
@@ -252,7 +256,7 @@ fn who_is_kept_out_finds_nobody_and_whom_one_keeps_out_cannot_be_written_to_by_s
 }
 
 #[test]
-fn an_active_list_decides_for_its_session_alone_and_instead_of_the_default_one_by_s2_2() {
+fn an_active_list_overrides_the_default_list_for_its_session_only_by_s2_2() {
     let deny = "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>";
     let mut fixture = PrivacyAccount::new().with_default(deny);
     let list = "<list name='other'>\
@@ -272,7 +276,7 @@ fn an_active_list_decides_for_its_session_alone_and_instead_of_the_default_one_b
 }
 
 #[test]
-fn a_list_that_applies_to_others_stays_by_s2_2() {
+fn a_list_in_use_by_another_session_cannot_be_removed_or_replaced_by_s2_2() {
     let deny = "<item action='deny' order='1'><message/></item>";
     let mut fixture = PrivacyAccount::new().with_default(deny);
     let list = format!("<list name='other'>{deny}</list>");
@@ -293,11 +297,14 @@ fn a_list_that_applies_to_others_stays_by_s2_2() {
     assert_eq!(fixture.set(BALCONY, "<default/>"), Ok(None));
     assert_eq!(fixture.set(BALCONY, "<list name='other'/>"), Ok(None));
     assert_eq!(fixture.set(BALCONY, "<list name='public'/>"), Ok(None));
-    assert_eq!(fixture.get("").unwrap(), "<query xmlns='jabber:iq:privacy'/>");
+    assert_eq!(
+        fixture.get("").unwrap(),
+        "<query xmlns='jabber:iq:privacy'/>"
+    );
 }
 
 #[test]
-fn all_sessions_are_told_of_a_list_that_changed_by_s2_6() {
+fn list_changes_are_pushed_to_all_sessions_by_s2_6() {
     let mut fixture = PrivacyAccount::new();
     let list = "<list name='a'><item action='deny' order='1'><iq/></item></list>";
     let push = "<query xmlns='jabber:iq:privacy'><list name='a'/></query>";
@@ -310,7 +317,7 @@ fn all_sessions_are_told_of_a_list_that_changed_by_s2_6() {
 }
 
 #[test]
-fn contacts_that_are_shown_no_presence_any_more_see_it_end_by_s2_11() {
+fn blocking_outbound_presence_sends_unavailable_presence_to_contacts_by_s2_11() {
     let mut fixture = PrivacyAccount::new();
     let list = "<list name='hidden'>\
                 <item type='group' value='Enemies' action='deny' order='1'><presence-out/></item></list>";
@@ -325,7 +332,8 @@ fn contacts_that_are_shown_no_presence_any_more_see_it_end_by_s2_11() {
     fixture.bound.0.pop();
     fixture.set(BALCONY, "<default name='hidden'/>").unwrap();
     assert_eq!(fixture.sent().len(), 1);
-    fixture.set(BALCONY, &list.replace("Enemies", "Friends"))
+    fixture
+        .set(BALCONY, &list.replace("Enemies", "Friends"))
         .unwrap();
     assert_eq!(
         fixture.sent(),
@@ -337,7 +345,7 @@ fn contacts_that_are_shown_no_presence_any_more_see_it_end_by_s2_11() {
 }
 
 #[test]
-fn a_session_that_keeps_presence_out_sees_the_contact_go_by_s2_10() {
+fn blocking_inbound_presence_sends_unavailable_presence_to_the_session_by_s2_10() {
     let mut fixture = PrivacyAccount::new();
     let list = "<list name='blind'>\
                 <item type='group' value='Friends' action='deny' order='1'><presence-in/></item></list>";
@@ -351,7 +359,7 @@ fn a_session_that_keeps_presence_out_sees_the_contact_go_by_s2_10() {
 }
 
 #[test]
-fn what_is_for_the_account_as_a_whole_is_judged_for_each_session_by_s2_2() {
+fn stanzas_to_the_bare_jid_are_filtered_per_session_by_s2_2() {
     let mut fixture = PrivacyAccount::new();
     let list = "<list name='deaf'><item action='deny' order='1'><message/></item></list>";
     fixture.set(BALCONY, list).unwrap();
@@ -367,11 +375,12 @@ fn what_is_for_the_account_as_a_whole_is_judged_for_each_session_by_s2_2() {
         fixture.reached_by(ROMEO, "<presence/>"),
         "balcony chamber later"
     );
-    fixture.set(
-        CHAMBER,
-        "<list name='open'><item action='allow' order='1'/></list>",
-    )
-    .unwrap();
+    fixture
+        .set(
+            CHAMBER,
+            "<list name='open'><item action='allow' order='1'/></list>",
+        )
+        .unwrap();
     fixture.set(CHAMBER, "<active name='open'/>").unwrap();
     assert_eq!(fixture.reached_by(ROMEO, "<message/>"), "chamber");
     assert_eq!(
@@ -396,7 +405,12 @@ fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
         fixture.get("<list name='blocked'/>").unwrap(),
         format!("<query xmlns='jabber:iq:privacy'><list name='blocked'>{denied}</list></query>")
     );
-    assert!(fixture.get("").unwrap().contains("<default name='blocked'/>"));
+    assert!(
+        fixture
+            .get("")
+            .unwrap()
+            .contains("<default name='blocked'/>")
+    );
 
     let edited = "<list name='blocked'>\
                   <item type='jid' value='paris@example.org' action='deny' order='3'/>\
@@ -428,7 +442,7 @@ fn block_list_is_the_beginning_of_the_default_list_by_xep0191_s5() {
 }
 
 #[test]
-fn another_default_list_brings_its_own_block_list_by_xep0191_s5() {
+fn changing_the_default_list_changes_the_block_list_by_xep0191_s5() {
     let mut fixture = PrivacyAccount::new();
     fixture.bound.0.pop();
     let block = "<block xmlns='urn:xmpp:blocking'><item jid='tybalt@example.com'/></block>";
@@ -440,14 +454,16 @@ fn another_default_list_brings_its_own_block_list_by_xep0191_s5() {
     fixture.set(BALCONY, "<default name='other'/>").unwrap();
     assert_eq!(fixture.block_list(), "romeo@example.net");
     assert!(
-        fixture.get("<list name='blocked'/>")
+        fixture
+            .get("<list name='blocked'/>")
             .unwrap()
             .contains("tybalt@example.com")
     );
     fixture.set(BALCONY, "<default/>").unwrap();
     assert_eq!(fixture.block_list(), "");
     assert!(
-        fixture.get("<list name='other'/>")
+        fixture
+            .get("<list name='other'/>")
             .unwrap()
             .contains("romeo@example.net")
     );
@@ -460,7 +476,7 @@ fn another_default_list_brings_its_own_block_list_by_xep0191_s5() {
 }
 
 #[test]
-fn lists_are_there_again_when_the_account_is_loaded() {
+fn lists_survive_an_account_reload() {
     let mut fixture = PrivacyAccount::new().with_default(
         "<item type='jid' value='tybalt@example.com' action='deny' order='1'/>\
          <item type='group' value='Friends' action='deny' order='2'><iq/><presence-out/></item>",
@@ -503,12 +519,18 @@ fn lists_and_items_are_bounded() {
 }
 
 #[test]
-fn a_list_that_could_not_be_stored_does_not_hold() {
+fn a_list_that_fails_to_be_stored_is_not_applied() {
     let mut fixture = PrivacyAccount::new();
     let failure = rookery_storage::StoreError::Unavailable("the test says so".to_owned());
     fixture.store.fail(Some(failure));
     let list = "<list name='a'><item action='deny' order='1'/></list>";
-    assert_eq!(fixture.set(BALCONY, list), Err(Condition::ResourceConstraint));
+    assert_eq!(
+        fixture.set(BALCONY, list),
+        Err(Condition::ResourceConstraint)
+    );
     assert!(fixture.orders.is_empty());
-    assert_eq!(fixture.get("").unwrap(), "<query xmlns='jabber:iq:privacy'/>");
+    assert_eq!(
+        fixture.get("").unwrap(),
+        "<query xmlns='jabber:iq:privacy'/>"
+    );
 }

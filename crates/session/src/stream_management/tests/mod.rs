@@ -102,7 +102,7 @@ fn a_second_enable_ends_the_stream_s3() {
 }
 
 #[test]
-fn stream_can_be_resumed_as_long_as_both_want_s3() {
+fn the_resumption_timeout_is_the_lower_of_requested_and_offered_s3() {
     let granted = |asked, offered| {
         let mut management = StreamManagement::default();
         let enable = Enable {
@@ -132,7 +132,7 @@ fn an_extension_only_lengthens_the_resumption_timeout() {
 }
 
 #[test]
-fn nothing_is_acknowledged_before_it_is_enabled_s4() {
+fn nothing_is_acknowledged_before_enable_s4() {
     let mut management = StreamManagement::default();
     assert_eq!(management.received(), None);
     let unexpected = Reply::Failed(Failed::OUT_OF_ORDER);
@@ -145,7 +145,7 @@ fn nothing_is_acknowledged_before_it_is_enabled_s4() {
 }
 
 #[test]
-fn counts_begin_when_it_is_enabled_s4() {
+fn counts_start_at_enable_s4() {
     let mut management = StreamManagement::default();
     management.sent(&delivery(1, Some(1)), 0);
     management.received();
@@ -161,7 +161,7 @@ fn counts_begin_when_it_is_enabled_s4() {
 }
 
 #[test]
-fn answer_is_sent_when_what_was_asked_about_is_settled_s4() {
+fn an_ack_is_sent_when_the_requested_stanzas_are_settled_s4() {
     let mut management = enabled();
     let first = management.received().unwrap();
     let second = management.received().unwrap();
@@ -176,11 +176,7 @@ fn client_confirms_in_order_s4() {
     let now = Instant::now();
     assert_eq!(shown(&management.answered(2, now)), ["confirmed 1 2"]);
     assert_eq!(shown(&management.answered(2, now)), [""; 0], "same count");
-    assert_eq!(
-        shown(&management.answered(1, now)),
-        [""; 0],
-        "lower count"
-    );
+    assert_eq!(shown(&management.answered(1, now)), [""; 0], "lower count");
     assert_eq!(shown(&management.answered(4, now)), ["confirmed 3 4"]);
     assert_eq!(management.waiting(), (0, 0));
 }
@@ -208,7 +204,7 @@ fn a_count_that_is_too_high_ends_the_stream_s6() {
 }
 
 #[test]
-fn malformed_elements_have_answers_s6() {
+fn malformed_elements_get_errors_s6() {
     let bad_request = "<failed><bad-request xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></failed>";
     for error in [ElementError::Enable, ElementError::Resume] {
         assert_eq!(shown(&[StreamManagement::malformed(error)]), [bad_request]);
@@ -218,7 +214,7 @@ fn malformed_elements_have_answers_s6() {
 }
 
 #[test]
-fn server_asks_once_behind_what_the_store_waits_for_s8_2() {
+fn server_sends_one_ack_request_at_a_time_after_logged_messages_s8_2() {
     let now = Instant::now();
     let mut management = enabled();
     management.sent(&delivery(1, None), 0);
@@ -237,7 +233,7 @@ fn server_asks_once_behind_what_the_store_waits_for_s8_2() {
 }
 
 #[test]
-fn server_asks_about_many_stanzas_that_nobody_waits_for() {
+fn server_requests_an_ack_after_32_unlogged_stanzas() {
     let mut management = enabled();
     let now = Instant::now();
     for number in 1..32 {
@@ -249,7 +245,7 @@ fn server_asks_about_many_stanzas_that_nobody_waits_for() {
 }
 
 #[test]
-fn client_that_does_not_keep_up_is_asked_again_after_a_while() {
+fn a_partial_ack_is_followed_by_a_delayed_ack_request() {
     let now = Instant::now();
     let mut management = with_queue(3);
     management.flushed(now);
@@ -261,7 +257,7 @@ fn client_that_does_not_keep_up_is_asked_again_after_a_while() {
 }
 
 #[test]
-fn client_that_never_answers_has_lost_its_connection() {
+fn an_unanswered_ack_request_times_out_the_connection() {
     let now = Instant::now();
     let mut management = with_queue(1);
     management.flushed(now);
@@ -303,7 +299,7 @@ fn queue_has_bounds_of_stanzas_and_bytes() {
 }
 
 #[test]
-fn what_was_not_sent_before_it_was_enabled_is_sent_first_rfc6120_s10_1() {
+fn stanzas_queued_before_enable_are_resent_first_rfc6120_s10_1() {
     let mut management = enabled();
     for number in [3, 4, 1, 2] {
         management.sent(&delivery(number, None), 0);
@@ -316,7 +312,7 @@ fn what_was_not_sent_before_it_was_enabled_is_sent_first_rfc6120_s10_1() {
 }
 
 #[test]
-fn resumption_carries_counts_over_and_sends_again_what_was_lost_s5() {
+fn resumption_keeps_counts_and_resends_unacknowledged_stanzas_s5() {
     let mut management = with_queue(4);
     let number = management.received().unwrap();
     management.settled(number);
@@ -357,7 +353,7 @@ fn resumption_waits_for_stanzas_of_the_former_connection() {
 }
 
 #[test]
-fn resumption_with_a_count_too_high_leaves_the_former_stream_s6() {
+fn resumption_with_too_high_a_count_leaves_the_session_resumable_s6() {
     let mut management = with_queue(2);
     management.detach(0);
     let error = management.resume(3).unwrap_err();
@@ -373,7 +369,7 @@ fn resumption_with_a_count_too_high_leaves_the_former_stream_s6() {
 }
 
 #[test]
-fn stream_that_was_not_made_to_be_resumed_is_not_s5() {
+fn a_stream_enabled_without_resumption_cannot_be_resumed_s5() {
     let mut management = StreamManagement::default();
     assert_eq!(management.resume(0).unwrap_err(), ResumeError::NotResumable);
     management.enable(Enable::default(), true, None);
@@ -382,7 +378,7 @@ fn stream_that_was_not_made_to_be_resumed_is_not_s5() {
 }
 
 #[test]
-fn what_is_left_goes_another_way_with_its_first_time_s4() {
+fn unacknowledged_stanzas_are_returned_with_their_first_send_time_s4() {
     let mut management = with_queue(3);
     management.answered(1, Instant::now());
     let left = management.into_unacknowledged();
@@ -394,7 +390,7 @@ fn what_is_left_goes_another_way_with_its_first_time_s4() {
 }
 
 #[test]
-fn a_request_that_was_answered_is_answered_by_nobody_else_rfc6120_s8_2_3() {
+fn an_answered_iq_request_is_not_bounced_when_the_session_ends_rfc6120_s8_2_3() {
     let ask = |id: &str| {
         let mut request = Stanza::iq(IqType::Get, id);
         request.from = Some("romeo@example.net/orchard".parse().unwrap());

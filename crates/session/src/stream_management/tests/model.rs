@@ -263,7 +263,7 @@ fn event() -> impl Strategy<Value = Event> {
 
 proptest! {
     #[test]
-    fn every_stanza_is_handled_once_and_in_order_whatever_happens(
+    fn every_stanza_is_handled_once_and_in_order_in_random_runs(
         start in prop_oneof![Just(0_u64), (0_u64..20).prop_map(|before| (1 << 32) - before)],
         events in prop::collection::vec(event(), 0..120),
     ) {

@@ -34,14 +34,14 @@ fn golden_bytes_are_written_and_read() {
 }
 
 #[test]
-fn what_is_not_enabled_is_written_as_such() {
+fn the_disabled_state_round_trips() {
     let record = StreamManagement::default().to_record();
     assert_eq!(record, b"\x08\x01");
     assert!(!StreamManagement::from_record(&record).unwrap().is_enabled());
 }
 
 #[test]
-fn session_without_a_connection_is_still_known_when_it_expires() {
+fn a_detached_session_keeps_its_expiry_and_queue_in_the_record() {
     let mut management = with_queue(2);
     management.detach(1_000_000);
     let mut read = StreamManagement::from_record(&management.to_record()).unwrap();
@@ -61,12 +61,12 @@ fn counts_that_contradict_each_other_are_corrupt() {
 
 proptest! {
     #[test]
-    fn no_bytes_whatever_cause_more_than_an_error(bytes: Vec<u8>) {
+    fn decoding_arbitrary_bytes_never_panics(bytes: Vec<u8>) {
         let _read = StreamManagement::from_record(&bytes);
     }
 
     #[test]
-    fn damage_is_an_error_or_another_session(place in 0..GOLDEN.len(), byte: u8) {
+    fn a_corrupt_record_fails_to_decode_or_round_trips(place in 0..GOLDEN.len(), byte: u8) {
         let mut damaged = GOLDEN.to_vec();
         damaged[place] = byte;
         if let Ok(mut read) = StreamManagement::from_record(&damaged) {

@@ -169,7 +169,8 @@ impl TestShards {
         let mut registry = Registry::new();
         registry.install(Box::new(DeferredReply(Arc::clone(&later))));
         registry.install(Box::new(super::results::TwoResults));
-        let [jid, unarchived] = ["example.com", UNARCHIVED_HOST].map(|jid| BareJid::parse(jid).unwrap());
+        let [jid, unarchived] =
+            ["example.com", UNARCHIVED_HOST].map(|jid| BareJid::parse(jid).unwrap());
         let host = Host {
             archive: true,
             ..Host::new(jid)

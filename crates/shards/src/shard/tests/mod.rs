@@ -19,7 +19,7 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{IngressId, LogReads as _, MessageLog, Opened, Purpose};
 use rookery_storage::suite::{AppendDrafts as _, Draft};
 
-use fixture::{Client, TestShards, ONE_STANZA, parse, run, take_permit};
+use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
 
 /// A log row for a message that an account is owed.
 fn owed_draft(account: &BareJid, xml: &str) -> Draft {
@@ -95,7 +95,7 @@ fn order_is_kept_between_shards_to_bare_and_full_jids_alike_by_rfc6120_s10_1() {
 }
 
 #[test]
-fn large_messages_keep_their_place_among_small_ones_that_the_log_gets_together() {
+fn large_messages_stay_in_order_with_batched_small_ones() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let (romeo, mut juliet) = two_clients(&shards).await;
@@ -112,7 +112,7 @@ fn large_messages_keep_their_place_among_small_ones_that_the_log_gets_together()
 }
 
 #[test]
-fn messages_that_were_kept_before_the_account_was_read_count_towards_the_limit_of_bytes() {
+fn offline_messages_stored_before_loading_count_towards_the_byte_limit() {
     run(async {
         let config = Config {
             offline_bytes: 2000,
@@ -128,12 +128,16 @@ fn messages_that_were_kept_before_the_account_was_read_count_towards_the_limit_o
         shards.log.append_drafts(vec![message]).await.unwrap();
         shards.submit(&romeo, &[&chat(away.as_str(), 1)]);
         shards.wait_settled().await;
-        assert_eq!(shards.owed(&away).await, 1, "the other is only in the archive");
+        assert_eq!(
+            shards.owed(&away).await,
+            1,
+            "the other is only in the archive"
+        );
     });
 }
 
 #[test]
-fn a_slow_store_holds_up_only_the_account_that_waits_for_it() {
+fn a_slow_store_blocks_only_the_account_that_waits_for_it() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -170,7 +174,7 @@ fn a_slow_store_holds_up_only_the_account_that_waits_for_it() {
 }
 
 #[test]
-fn what_waits_for_one_account_is_bounded_and_the_rest_is_answered() {
+fn an_accounts_input_queue_is_bounded_and_the_excess_bounces() {
     run(async {
         let shards = TestShards::new(Config {
             waiting_stanzas: 3,
@@ -197,7 +201,7 @@ fn what_waits_for_one_account_is_bounded_and_the_rest_is_answered() {
 }
 
 #[test]
-fn the_bytes_that_wait_for_one_account_are_bounded_and_one_stanza_may_always_wait() {
+fn an_accounts_input_queue_is_bounded_in_bytes_but_always_accepts_one_stanza() {
     run(async {
         let shards = TestShards::new(Config {
             waiting_bytes: 1000,
@@ -225,12 +229,13 @@ fn the_bytes_that_wait_for_one_account_are_bounded_and_one_stanza_may_always_wai
 }
 
 #[test]
-fn a_store_that_fails_is_told_to_senders_and_to_clients_that_bind() {
+fn a_store_failure_bounces_messages_and_fails_binds() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
         let away = shards.account(1, 0);
-        shards.store
+        shards
+            .store
             .memory
             .fail(Some(StoreError::Unavailable("test".to_owned())));
         shards.submit(&romeo, &[&chat(away.as_str(), 1)]);
@@ -244,7 +249,7 @@ fn a_store_that_fails_is_told_to_senders_and_to_clients_that_bind() {
 }
 
 #[test]
-fn what_a_client_has_is_noted_when_the_log_works_again() {
+fn a_confirmation_is_persisted_when_the_log_recovers() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -255,7 +260,8 @@ fn what_a_client_has_is_noted_when_the_log_works_again() {
         shards.submit(&romeo, &[&chat(account.as_str(), 1)]);
         juliet.next().await;
         let owed = shards.log.read_owed(&account, None, 1).await.unwrap();
-        shards.log
+        shards
+            .log
             .fail(Some(StoreError::Unavailable("test".to_owned())));
         let row = owed[0].id;
         shards.router.confirmed(&juliet.key, vec![row]).unwrap();
@@ -269,8 +275,7 @@ fn what_a_client_has_is_noted_when_the_log_works_again() {
 }
 
 #[test]
-fn a_message_that_the_store_kept_although_it_failed_is_found_by_the_next_client_that_is_available()
-{
+fn a_message_stored_despite_a_reported_failure_is_delivered_at_the_next_presence() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -281,9 +286,10 @@ fn a_message_that_the_store_kept_although_it_failed_is_found_by_the_next_client_
         shards.submit(&romeo, &[&unarchived_message(account.as_str(), 1)]);
         assert!(romeo.next().await.contains("<resource-constraint "));
         shards.log.fail(None);
-        let appended = shards
-            .log
-            .append_drafts(vec![owed_draft(&account, &unarchived_message(account.as_str(), 1))]);
+        let appended = shards.log.append_drafts(vec![owed_draft(
+            &account,
+            &unarchived_message(account.as_str(), 1),
+        )]);
         appended.await.unwrap();
         shards.submit(&juliet, &["<presence/>"]);
         assert!(juliet.next().await.starts_with("<presence"));
@@ -292,7 +298,7 @@ fn a_message_that_the_store_kept_although_it_failed_is_found_by_the_next_client_
 }
 
 #[test]
-fn one_node_goes_on_with_the_logs_of_several_and_appends_each_message_once() {
+fn a_single_node_takes_over_a_log_of_a_later_epoch_and_appends_each_message_once() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -328,7 +334,8 @@ fn a_full_mailbox_of_another_shard_bounces_messages_and_loses_none() {
         for body in 0..40 {
             let mut batch = parse(&[&chat(&to, body)]);
             while let Err(Overloaded(back)) =
-                shards.router
+                shards
+                    .router
                     .submit(&romeo.key, batch, take_permit(&Credit::new(ONE_STANZA)))
             {
                 batch = back;
@@ -345,7 +352,7 @@ fn a_full_mailbox_of_another_shard_bounces_messages_and_loses_none() {
 }
 
 #[test]
-fn an_answer_that_comes_later_holds_up_nothing() {
+fn a_deferred_iq_reply_does_not_block_later_stanzas() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -360,7 +367,7 @@ fn an_answer_that_comes_later_holds_up_nothing() {
 }
 
 #[test]
-fn a_map_gives_memory_back_when_a_crowd_has_gone() {
+fn a_map_shrinks_after_most_entries_are_removed() {
     let mut map: HashMap<usize, usize> = (0..10_000).map(|number| (number, number)).collect();
     map.retain(|number, _| *number < 10);
     super::give_back(&mut map);

@@ -8,7 +8,7 @@ use rookery_accounts::Config;
 use rookery_delivery::{Credit, RejectedStanza, Service, ServiceInlet, ServiceStanza, Unreachable};
 use tokio::sync::Notify;
 
-use super::fixture::{TestShards, ONE_STANZA, parse, run, take_permit};
+use super::fixture::{ONE_STANZA, TestShards, parse, run, take_permit};
 
 /// A test component that records its stanzas.
 #[derive(Debug, Default)]
@@ -62,7 +62,11 @@ impl FakeComponent {
 /// Submits stanzas from the component.
 fn send(shards: &TestShards, stanzas: &[&str]) {
     let stanzas = parse(stanzas).into_iter().map(|stanza| (stanza, None));
-    ServiceInlet::submit(&shards.router, stanzas.collect(), take_permit(&Credit::new(ONE_STANZA)));
+    ServiceInlet::submit(
+        &shards.router,
+        stanzas.collect(),
+        take_permit(&Credit::new(ONE_STANZA)),
+    );
 }
 
 #[test]
@@ -87,7 +91,13 @@ fn stanzas_to_a_component_reach_it_in_order_with_their_credit_by_rfc6120_s10_5()
         );
         shards.router.written(first.stanza.kind);
         assert!(shards.component.reads(&shards).await.contains("id='2'"));
-        assert!(shards.component.reads(&shards).await.starts_with("<presence"));
+        assert!(
+            shards
+                .component
+                .reads(&shards)
+                .await
+                .starts_with("<presence")
+        );
         shards.wait_settled().await;
     });
 }
@@ -121,13 +131,20 @@ fn subscription_to_a_component_and_its_presence_go_both_ways_by_rfc6121_s3_1() {
         // A new resource probes the component's presence (§4.3.1).
         let balcony = shards.connect(&shards.account(0, 0), "balcony").await;
         shards.submit(&balcony, &["<presence/>"]);
-        assert!(shards.component.reads(&shards).await.contains("type='probe'"));
+        assert!(
+            shards
+                .component
+                .reads(&shards)
+                .await
+                .contains("type='probe'")
+        );
         // §2.5.2
         let item = "<item jid='irc.example.com' subscription='remove'/>";
         let remove = format!("<query xmlns='jabber:iq:roster'>{item}</query>");
         shards.submit(&romeo, &[&format!("<iq type='set' id='r'>{remove}</iq>")]);
         assert!(
-            shards.component
+            shards
+                .component
                 .reads(&shards)
                 .await
                 .contains("type='unsubscribe'")
@@ -136,7 +153,7 @@ fn subscription_to_a_component_and_its_presence_go_both_ways_by_rfc6121_s3_1() {
 }
 
 #[test]
-fn an_absent_component_is_named_as_temporarily_unavailable_by_rfc6120_s8_3_3_19() {
+fn an_absent_component_is_reported_as_temporarily_unavailable_by_rfc6120_s8_3_3_19() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -153,21 +170,24 @@ fn an_absent_component_is_named_as_temporarily_unavailable_by_rfc6120_s8_3_3_19(
 }
 
 #[test]
-fn what_a_component_did_not_read_goes_back_to_its_sender() {
+fn stanzas_that_a_component_did_not_read_are_bounced() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(1, 0), "orchard").await;
         let message = "<message to='irc.example.com' id='m'><body>1</body></message>";
         shards.submit(&romeo, &[message]);
         let unread = shards.component.next().await;
-        shards.router.returned(vec![unread], Unreachable::Unread).await;
+        shards
+            .router
+            .returned(vec![unread], Unreachable::Unread)
+            .await;
         assert!(romeo.next().await.contains("remote-server-timeout"));
         shards.wait_settled().await;
     });
 }
 
 #[test]
-fn a_component_asks_hosts_and_is_answered_by_rfc6120_s10_5_1() {
+fn a_component_gets_replies_from_a_host_by_rfc6120_s10_5_1() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let addresses = "from='irc.example.com' to='example.com'";
@@ -177,20 +197,23 @@ fn a_component_asks_hosts_and_is_answered_by_rfc6120_s10_5_1() {
         let result = format!("<iq {addresses} type='result' id='4'/>");
         send(&shards, &[&request, &unknown, &message, &result]);
         assert!(
-            shards.component
+            shards
+                .component
                 .reads(&shards)
                 .await
                 .contains("id='2' type='error'")
         );
         assert!(
-            shards.component
+            shards
+                .component
                 .reads(&shards)
                 .await
                 .contains("id='3' type='error'")
         );
         shards.answer_later();
         assert!(
-            shards.component
+            shards
+                .component
                 .reads(&shards)
                 .await
                 .contains("id='1' type='result'")
@@ -212,7 +235,8 @@ fn a_component_cannot_send_to_other_servers_yet() {
             ],
         );
         assert!(
-            shards.component
+            shards
+                .component
                 .reads(&shards)
                 .await
                 .contains("remote-server-not-found")

@@ -29,7 +29,8 @@ pub(super) async fn befriend(shards: &TestShards, account: &BareJid, contact: &B
         writes: vec![RosterWrite::Put(item)],
     };
     assert!(
-        shards.store
+        shards
+            .store
             .memory
             .update_roster(update, Fence::NONE)
             .await
@@ -50,7 +51,8 @@ pub(super) async fn remove(shards: &TestShards, account: &BareJid, contacts: &[&
             }],
             limit: u64::MAX,
         };
-        shards.store
+        shards
+            .store
             .memory
             .update_data(note, Fence::NONE)
             .await
@@ -60,7 +62,12 @@ pub(super) async fn remove(shards: &TestShards, account: &BareJid, contacts: &[&
 }
 
 pub(super) async fn subscription(shards: &TestShards, account: &BareJid) -> Subscription {
-    let stored = shards.store.memory.load_account(account, &[]).await.unwrap();
+    let stored = shards
+        .store
+        .memory
+        .load_account(account, &[])
+        .await
+        .unwrap();
     stored.unwrap().roster.items[0].subscription
 }
 
@@ -73,7 +80,7 @@ pub(super) async fn is_unsubscribed(client: &mut Client) -> bool {
 pub(super) const ROSTER: &str = "<iq type='get' id='r'><query xmlns='jabber:iq:roster'/></iq>";
 
 #[test]
-fn contacts_lose_a_removed_account_whether_they_are_there_or_not() {
+fn subscriptions_to_a_removed_account_end_for_online_and_offline_contacts() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let [romeo, there, away] = [(0, 0), (1, 0), (1, 1)].map(|(s, n)| shards.account(s, n));
@@ -93,7 +100,7 @@ fn contacts_lose_a_removed_account_whether_they_are_there_or_not() {
 }
 
 #[test]
-fn a_contact_whose_home_heard_nothing_loses_a_removed_account_with_the_next_login() {
+fn a_missed_account_removal_is_applied_at_the_contacts_next_login() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let (romeo, juliet) = (shards.account(0, 0), shards.account(1, 0));
@@ -108,13 +115,18 @@ fn a_contact_whose_home_heard_nothing_loses_a_removed_account_with_the_next_logi
 }
 
 #[test]
-fn a_component_hears_that_the_contact_of_its_users_is_removed() {
+fn a_contact_on_a_component_is_unsubscribed_when_the_account_is_removed() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let romeo = shards.account(0, 0);
         let gateway = BareJid::parse("verona@irc.example.com").unwrap();
         befriend(&shards, &romeo, &gateway).await;
-        let state = shards.store.load_account(&romeo, &[]).await.unwrap().unwrap();
+        let state = shards
+            .store
+            .load_account(&romeo, &[])
+            .await
+            .unwrap()
+            .unwrap();
         remove(&shards, &romeo, &[]).await;
         let farewells = removal::farewells(&romeo, &state.roster.items[0]);
         shards.router.send_all(farewells.collect()).await;
@@ -126,7 +138,7 @@ fn a_component_hears_that_the_contact_of_its_users_is_removed() {
 }
 
 #[test]
-fn a_subscription_to_an_account_that_there_is_not_ends_by_rfc6121_s4_3_2() {
+fn a_subscription_to_a_nonexistent_account_ends_by_rfc6121_s4_3_2() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let (nobody, account) = (shards.account(0, 7), shards.account(1, 0));
@@ -143,7 +155,7 @@ fn a_subscription_to_an_account_that_there_is_not_ends_by_rfc6121_s4_3_2() {
 }
 
 #[test]
-fn a_contact_that_is_away_stays_one() {
+fn probing_an_offline_contact_keeps_the_subscription() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let (away, account) = (shards.account(0, 0), shards.account(1, 0));

@@ -86,7 +86,7 @@ fn results_come_before_the_answer_and_only_to_the_session_that_asked_by_xep0313_
 }
 
 #[test]
-fn nobody_else_gets_results_of_an_account() {
+fn other_accounts_cannot_query_results() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut juliet = shards.connect(&shards.account(1, 0), "balcony").await;
@@ -144,7 +144,7 @@ fn kilobytes(count: usize) -> impl Iterator<Item = Stanza> + Send {
 }
 
 #[tokio::test(start_paused = true)]
-async fn results_wait_while_the_client_has_enough_to_read() {
+async fn results_pause_while_the_clients_queue_is_full() {
     let slow = Arc::new(SlowReaderPort::default());
     let port: Arc<dyn SessionPort> = slow.clone();
     let mut reader = ResultSender::new(&port);
@@ -161,7 +161,7 @@ async fn results_wait_while_the_client_has_enough_to_read() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_result_that_is_larger_than_the_mark_waits_until_little_is_left() {
+async fn a_result_above_the_high_water_mark_waits_for_the_queue_to_drain() {
     let slow = Arc::new(SlowReaderPort::default());
     let port: Arc<dyn SessionPort> = slow.clone();
     slow.queued.store(40 * 1024, Ordering::Relaxed);
@@ -177,7 +177,7 @@ async fn one_result_that_is_larger_than_the_mark_waits_until_little_is_left() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_page_does_not_wait_for_a_client_that_has_lost_its_connection_xep0198_s5() {
+async fn a_page_does_not_wait_for_a_detached_session_xep0198_s5() {
     let slow = Arc::new(SlowReaderPort::default());
     slow.is_away.store(true, Ordering::Relaxed);
     let port: Arc<dyn SessionPort> = slow.clone();
@@ -191,7 +191,7 @@ async fn a_page_does_not_wait_for_a_client_that_has_lost_its_connection_xep0198_
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_query_whose_client_reads_nothing_or_is_gone_is_given_up() {
+async fn a_query_is_aborted_if_its_client_stalls_or_disconnects() {
     let slow: Arc<dyn SessionPort> = Arc::new(SlowReaderPort::default());
     let began = Instant::now();
     let mut reader = ResultSender::new(&slow);

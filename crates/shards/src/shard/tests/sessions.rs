@@ -7,7 +7,7 @@ use super::fixture::UNARCHIVED_HOST;
 use super::*;
 
 #[test]
-fn a_mistake_costs_an_account_its_sessions_and_nobody_else_anything() {
+fn a_panic_closes_only_the_sessions_of_that_account() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -35,7 +35,7 @@ fn a_mistake_costs_an_account_its_sessions_and_nobody_else_anything() {
 }
 
 #[test]
-fn contacts_are_told_when_sessions_fall_with_their_account_by_rfc6121_s4_5_2() {
+fn contacts_get_unavailable_presence_when_an_account_panics_by_rfc6121_s4_5_2() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let mut romeo = shards.connect(&shards.account(0, 0), "orchard").await;
@@ -81,7 +81,7 @@ fn contacts_are_told_when_sessions_fall_with_their_account_by_rfc6121_s4_5_2() {
 }
 
 #[test]
-fn what_a_session_did_not_get_comes_before_what_was_sent_when_it_was_gone_s10_1() {
+fn messages_queued_before_an_unbind_precede_later_ones_s10_1() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let accounts = [0, 1].map(|number| shards.account_of(UNARCHIVED_HOST, 1, number));
@@ -144,7 +144,7 @@ fn sessions_are_counted_closed_and_displaced() {
 }
 
 #[test]
-fn a_login_from_before_the_account_was_closed_gets_no_resource() {
+fn a_login_from_before_the_account_was_closed_cannot_bind() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let account = shards.account(0, 0);
@@ -152,7 +152,8 @@ fn a_login_from_before_the_account_was_closed_gets_no_resource() {
             connected: Some(connected),
             ..BindParams::default()
         };
-        shards.connect_by(&account, "orchard", connected(0))
+        shards
+            .connect_by(&account, "orchard", connected(0))
             .await
             .unwrap();
         shards.router.close_account(&account).await;
@@ -167,7 +168,7 @@ fn a_login_from_before_the_account_was_closed_gets_no_resource() {
 }
 
 #[test]
-fn what_becomes_durable_while_a_client_binds_reaches_it_by_xep0386_s3() {
+fn a_carbon_that_becomes_durable_during_a_bind_reaches_the_new_session_by_xep0386_s3() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let account = shards.account(0, 0);
@@ -200,7 +201,7 @@ fn what_becomes_durable_while_a_client_binds_reaches_it_by_xep0386_s3() {
 }
 
 #[test]
-fn a_session_that_does_not_end_is_asked_again_and_one_that_waits_is_asked_too() {
+fn close_requests_are_repeated_and_also_reach_pending_binds() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let account = shards.account(0, 0);
@@ -221,7 +222,7 @@ fn a_session_that_does_not_end_is_asked_again_and_one_that_waits_is_asked_too() 
 }
 
 #[test]
-fn an_account_that_was_removed_is_forgotten() {
+fn messages_to_a_removed_account_bounce() {
     run(async {
         use rookery_storage::AccountStore;
         let shards = TestShards::new(Config::default()).await;
@@ -238,7 +239,7 @@ fn an_account_that_was_removed_is_forgotten() {
 }
 
 #[test]
-fn a_client_that_went_while_it_waited_to_bind_holds_no_resource() {
+fn a_cancelled_bind_holds_no_resource() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         shards.store.close();

@@ -8,7 +8,7 @@ use rookery_storage::message_log::{LogReads as _, PageQuery, PageResult};
 use super::fixture::{TestShards, run};
 
 #[test]
-fn a_message_that_was_taken_back_is_in_neither_archive_by_xep0424_s4() {
+fn a_retracted_message_is_replaced_by_a_tombstone_in_both_archives_by_xep0424_s4() {
     run(async {
         let shards = TestShards::new(Config::default()).await;
         let (here, there) = (shards.account(0, 0), shards.account(1, 0));

@@ -110,7 +110,7 @@ fn domains_have_letters_digits_and_hyphens_only() {
 }
 
 #[test]
-fn addresses_of_both_versions_of_ip_are_domains() {
+fn ipv4_and_ipv6_literals_are_valid_domainparts() {
     assert_eq!(jid("a@127.0.0.1/r").domain(), "127.0.0.1");
     assert_eq!(jid("a@[::1]/r").domain(), "[::1]");
     assert_eq!(jid("[2001:0DB8::0001]"), jid("[2001:db8:0:0:0:0:0:1]"));
@@ -144,7 +144,7 @@ fn localparts_are_compared_without_case_and_resourceparts_with_it() {
 }
 
 #[test]
-fn resourceparts_are_as_free_as_opaque_string_and_resourceprep_together() {
+fn resourceparts_may_match_opaque_string_or_resourceprep() {
     // Both profiles compose characters and map non-ASCII spaces to U+0020 (RFC 8265 §4.2.2).
     assert_eq!(jid("b/e\u{301}").resource(), Some("\u{e9}"));
     assert_eq!(jid("b/a\u{3000}b").resource(), Some("a b"));
@@ -176,7 +176,7 @@ fn resourceparts_are_as_free_as_opaque_string_and_resourceprep_together() {
 }
 
 #[test]
-fn new_names_are_enforced_by_username_case_mapped() {
+fn new_localparts_must_match_the_username_case_mapped_profile() {
     assert_eq!(enforce_localpart("Juliet").as_deref(), Ok("juliet"));
     assert_eq!(
         enforce_localpart("J\u{fc}rgen").as_deref(),

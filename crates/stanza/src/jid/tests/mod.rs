@@ -129,7 +129,7 @@ fn parts_are_split_as_rfc_7622_s3_2_says() {
 }
 
 #[test]
-fn bare_address_shares_and_equals_what_it_was_cut_from() {
+fn bare_jid_shares_the_buffer_of_its_full_jid() {
     let full = jid("juliet@example.com/balcony");
     let bare = full.bare();
     assert_eq!(bare.as_str(), "juliet@example.com");
@@ -148,7 +148,7 @@ fn bare_address_shares_and_equals_what_it_was_cut_from() {
 }
 
 #[test]
-fn maps_can_be_asked_with_text() {
+fn jid_keyed_maps_can_be_looked_up_by_str() {
     let jids = HashSet::from([jid("a@b/c"), jid("d")]);
     assert!(jids.contains("a@b/c") && jids.contains("d") && !jids.contains("a@b"));
     let bare = HashMap::from([(jid("a@b/c").bare(), 1)]);
@@ -156,7 +156,7 @@ fn maps_can_be_asked_with_text() {
 }
 
 #[test]
-fn address_is_small() {
+fn jid_takes_24_bytes() {
     assert_eq!(size_of::<Jid>(), 24);
     assert_eq!(size_of::<Option<BareJid>>(), 24);
 }

@@ -20,7 +20,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4000))]
 
     #[test]
-    fn preparation_is_idempotent_and_display_reads_back(text in text()) {
+    fn preparation_is_idempotent_and_display_round_trips(text in text()) {
         if let Ok(jid) = Jid::parse(&text) {
             let again = Jid::parse(&jid.to_string());
             prop_assert_eq!(again.as_ref(), Ok(&jid), "{:?}", text);
@@ -30,7 +30,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_enforced_is_a_prepared_part(text in "\\PC{1,8}") {
+    fn enforced_parts_are_unchanged_by_preparation(text in "\\PC{1,8}") {
         if let Ok(local) = enforce_localpart(&text) {
             let prepared = jid(&format!("{local}@b"));
             prop_assert_eq!(prepared.local(), Some(&*local));
@@ -42,13 +42,13 @@ proptest! {
     }
 
     #[test]
-    fn all_printable_ascii_is_prepared_alike_by_both_ways(text in "[!-~]{1,12}") {
+    fn ascii_fast_path_agrees_with_full_preparation(text in "[!-~]{1,12}") {
         let without_shortcut = enforce_localpart(&text);
         prop_assert_eq!(prepare::localpart(&text).map(Cow::into_owned), without_shortcut);
     }
 
     #[test]
-    fn plain_parts_are_prepared_as_they_stand(
+    fn plain_parts_are_unchanged_by_preparation(
         local in prop::option::of("[ -~]{0,3}"),
         domain in "[a-c.-]{0,6}|xn--[a-z]{1,4}",
         resource in prop::option::of("[ -~]{0,3}"),

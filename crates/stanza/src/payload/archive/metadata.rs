@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_archive_has_no_ends_s5() {
+    fn empty_archive_metadata_has_no_start_or_end_s5() {
         let xml = "<metadata xmlns='urn:xmpp:mam:2'/>";
         assert_eq!(
             Metadata::default().to_element().to_bytes(""),
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_that_makes_no_sense_is_refused() {
+    fn invalid_metadata_is_rejected() {
         let parse = |content: &str| {
             let xml = format!("<metadata xmlns='urn:xmpp:mam:2'>{content}</metadata>");
             Metadata::parse(&Element::parse_str(&xml).unwrap())
@@ -155,7 +155,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_extent_comes_back(ids in ("[ -~]{0,20}", "[ -~]{0,20}"), times in (0_i64..4_000_000_000_000, 0_i64..4_000_000_000_000)) {
+        fn metadata_round_trips(ids in ("[ -~]{0,20}", "[ -~]{0,20}"), times in (0_i64..4_000_000_000_000, 0_i64..4_000_000_000_000)) {
             let start = Mark { id: ids.0.into(), timestamp: times.0 };
             let end = Mark { id: ids.1.into(), timestamp: times.1 };
             let metadata = Metadata { extent: Some(Extent { start, end }) };

@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn preferences_that_make_no_sense_are_refused() {
+    fn invalid_preferences_are_rejected() {
         let rows = [
             (
                 "<prefs xmlns='urn:xmpp:mam:2'/>",
@@ -207,7 +207,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn all_preferences_come_back(
+        fn preferences_round_trip(
             default in prop::sample::select(vec![Policy::Always, Policy::Never, Policy::Roster]),
             always in jids(),
             never in jids(),

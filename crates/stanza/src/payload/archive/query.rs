@@ -365,13 +365,13 @@ mod tests {
     }
 
     #[test]
-    fn fields_that_were_not_filled_in_are_none() {
+    fn empty_form_fields_are_treated_as_absent() {
         let blank = "<field var='with'/><field var='start'><value/></field><field var='ids'/>";
         assert_eq!(with_form(blank), Ok(f27()));
     }
 
     #[test]
-    fn queries_that_make_no_sense_are_refused() {
+    fn invalid_queries_are_rejected() {
         let rows = [
             (
                 of_field("{http://example.com/}free-text-search", "x"),
@@ -471,7 +471,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_query_comes_back(query in query()) {
+        fn queries_round_trip(query in query()) {
             prop_assert_eq!(Query::parse(&query.to_element()), Ok(query));
         }
     }

@@ -158,7 +158,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn rows_of_earlier_versions_reach_every_client() {
+    fn messages_archived_by_earlier_versions_are_normalised() {
         for (stored, sent) in [
             ("<body ><![CDATA[<]]></body>", "<body>&lt;</body>"),
             ("<body>a</body><😀/>", "<body>a</body><_x1F600_/>"),
@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_result_is_refused() {
+    fn invalid_result_elements_are_rejected() {
         let parse = |xml: &str| QueryResult::parse(&Element::parse_str(xml).unwrap());
         assert!(matches!(
             parse("<fin xmlns='urn:xmpp:mam:2'/>"),
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn end_of_a_query_of_s4_3_is_written_and_read() {
+    fn fin_element_of_s4_3_is_written_and_read() {
         let ends = Ends {
             first: "23452-4534-1".into(),
             index: Some(0),
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_end_of_a_query_is_refused() {
+    fn invalid_fin_elements_are_rejected() {
         let parse = |xml: &str| Finish::parse(&Element::parse_str(xml).unwrap());
         assert_eq!(
             parse("<fin xmlns='urn:xmpp:mam:1'/>"),
@@ -268,7 +268,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_result_comes_back(query_id in prop::option::of("[ -~äé€]{0,20}"), id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}") {
+        fn results_round_trip(query_id in prop::option::of("[ -~äé€]{0,20}"), id in "[ -~]{0,20}", body in "[ -~äé€]{0,40}") {
             let body = Element::new("body", ns::CLIENT).with_text(body);
             let original = Stanza::message(MessageType::Chat).with_payload(body);
             let result = QueryResult {
@@ -281,7 +281,7 @@ mod tests {
         }
 
         #[test]
-        fn every_end_comes_back(complete: bool, unstable: bool, count: Option<u64>) {
+        fn fin_elements_round_trip(complete: bool, unstable: bool, count: Option<u64>) {
             let finish = Finish { complete, unstable, page: SetResult { ends: None, count } };
             prop_assert_eq!(Finish::parse(&finish.to_element()), Ok(finish));
         }

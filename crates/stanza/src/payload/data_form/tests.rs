@@ -89,7 +89,7 @@ fn booleans_are_read_in_both_notations_of_s3_3() {
 }
 
 #[test]
-fn unknown_field_type_is_text_single_and_unknown_form_type_no_form() {
+fn unknown_field_type_is_text_single_and_unknown_form_type_is_rejected() {
     let form = parse("<x xmlns='jabber:x:data' type='submit'><field var='a' type='colour'/></x>");
     assert_eq!(
         form.unwrap().field("a").unwrap().field_type,
@@ -101,7 +101,7 @@ fn unknown_field_type_is_text_single_and_unknown_form_type_no_form() {
 }
 
 #[test]
-fn a_table_has_its_columns_once_and_a_value_of_each_in_every_row_s3_4() {
+fn table_has_one_reported_element_and_an_item_per_row_s3_4() {
     let row = |name: &str, size: &str| vec![name.to_owned(), size.to_owned()];
     let table = table(
         "urn:example",
@@ -117,7 +117,7 @@ fn a_table_has_its_columns_once_and_a_value_of_each_in_every_row_s3_4() {
 }
 
 #[test]
-fn a_form_in_another_namespace_is_malformed_and_no_absent_form() {
+fn form_in_a_wrong_namespace_is_malformed_rather_than_absent() {
     let child_of = |x: &str| {
         let parent = Element::parse_str(&format!("<query xmlns='urn:example'>{x}</query>"));
         Form::child_of(&parent.unwrap())

@@ -19,7 +19,7 @@ const PAYLOADS: &[&str] = &[
 ];
 
 #[test]
-fn payload_bytes_go_out_as_they_came_in() {
+fn payload_is_forwarded_byte_for_byte() {
     for payload in PAYLOADS {
         let xml = format!("<message id='1'>{payload}</message>");
         let message = stanza(&xml);
@@ -54,7 +54,7 @@ const UNUSUAL_SYNTAX: &[(&str, &str)] = &[
 ];
 
 #[test]
-fn payload_that_is_written_as_few_write_goes_out_as_most_servers_write() {
+fn payload_with_unusual_syntax_is_normalised() {
     for (rare, plain) in UNUSUAL_SYNTAX {
         for prefix in ["", "c:"] {
             let tag = format!("{prefix}message id='1' xmlns:c='jabber:client'");
@@ -71,7 +71,7 @@ fn payload_that_is_written_as_few_write_goes_out_as_most_servers_write() {
 }
 
 #[test]
-fn attributes_that_are_written_as_few_write_go_out_as_most_servers_write() {
+fn attributes_with_unusual_syntax_are_normalised() {
     let message =
         stanza("<message\tid = '&#49;' xmlns:x='urn:x'\n x:a = \"&#50;\" ><body/></message>");
     assert_eq!(message.id.as_deref(), Some("1"));
@@ -82,7 +82,7 @@ fn attributes_that_are_written_as_few_write_go_out_as_most_servers_write() {
 }
 
 #[test]
-fn namespace_of_the_stream_counts_for_what_is_written_again() {
+fn stream_namespace_is_checked_for_normalised_stanzas() {
     let namespaces = StreamNamespaces::with_default(ns::SERVER);
     let frame = Bytes::from_static(b"<message><body ></body></message>");
     let refused = Stanza::parse(frame, &namespaces, &Limits::default());
@@ -102,7 +102,7 @@ fn stored_names_that_clients_refuse_are_replaced() {
 }
 
 #[test]
-fn payload_is_shared_with_the_bytes_that_were_read() {
+fn payload_shares_the_input_buffer() {
     let frame = Bytes::from_static(b"<message><body>a</body></message>");
     let message = Stanza::parse(frame.clone(), &ordinary(), &Limits::default()).unwrap();
     assert_eq!(message.payload().as_ptr(), frame.slice(9..).as_ptr());
@@ -113,7 +113,7 @@ fn payload_is_shared_with_the_bytes_that_were_read() {
 }
 
 #[test]
-fn payload_under_another_prefix_stays_when_it_does_not_need_it() {
+fn payload_of_a_prefixed_stanza_is_unchanged_if_it_does_not_use_the_prefix() {
     let payload = "<a xmlns='urn:a'>&quot;b\"</a>";
     let message = stanza(&format!(
         "<c:message xmlns:c='jabber:client'>{payload}</c:message>"
@@ -140,7 +140,7 @@ fn payload_that_uses_the_prefix_of_its_stanza_keeps_the_declaration() {
 }
 
 #[test]
-fn payload_that_inherits_another_default_namespace_is_written_anew() {
+fn payload_that_inherits_another_default_namespace_is_reserialised() {
     let message = stanza(
         "<c:message xmlns:c='jabber:client' xmlns='urn:a'><b> <c:body>&#65;</c:body></b></c:message>",
     );
@@ -169,7 +169,7 @@ fn prefix_of_the_stream_header_is_declared_where_it_is_used() {
 }
 
 #[test]
-fn stream_whose_content_has_a_prefix_is_understood_by_rfc_6120_s4_8_5() {
+fn prefixed_content_namespace_is_accepted_by_rfc_6120_s4_8_5() {
     let namespaces = StreamNamespaces::with_default(ns::STREAM).and_prefix("app", ns::CLIENT);
     let message = stanza_under(
         "<app:message to='romeo@example.net' type='chat'><app:body>Art thou not Romeo?</app:body></app:message>",
@@ -185,7 +185,7 @@ fn stream_whose_content_has_a_prefix_is_understood_by_rfc_6120_s4_8_5() {
 }
 
 #[test]
-fn what_is_written_anew_may_have_more_declarations_than_its_stream_allows() {
+fn reserialised_stanza_may_exceed_the_attribute_limit() {
     let header =
         b"<s:s xmlns:s='http://etherx.jabber.org/streams' xmlns='jabber:client' xmlns:p='urn:p'>";
     let namespaces = rookery_xml::read_header(header, &Limits::default())

@@ -97,7 +97,7 @@ fn missing_or_unknown_type_of_iq_is_a_bad_request_by_rfc_6120_s8_2_3() {
 }
 
 #[test]
-fn iq_without_an_id_is_answered_with_an_empty_one_by_rfc_6120_s8_2_3() {
+fn iq_without_an_id_gets_an_error_with_an_empty_id_by_rfc_6120_s8_2_3() {
     let (condition, reply) = answered("<iq type='get'><ping xmlns='urn:xmpp:ping'/></iq>");
     assert_eq!(condition, Condition::BadRequest);
     assert!(
@@ -110,7 +110,7 @@ fn iq_without_an_id_is_answered_with_an_empty_one_by_rfc_6120_s8_2_3() {
 }
 
 #[test]
-fn iq_without_an_id_has_an_empty_one_in_every_answer_by_rfc_6120_s8_2_3() {
+fn every_error_reply_to_an_iq_without_an_id_has_an_empty_id_by_rfc_6120_s8_2_3() {
     for xml in [
         "<iq to='@' type='get'><a xmlns='urn:a'/></iq>",
         "<iq type='x'><a xmlns='urn:a'/></iq>",
@@ -137,7 +137,7 @@ fn request_has_exactly_one_child_by_rfc_6120_s8_2_3() {
 }
 
 #[test]
-fn malformed_recipient_is_answered_without_giving_it_back_by_rfc_6120_s8_3_3_8() {
+fn error_reply_does_not_echo_a_malformed_recipient_by_rfc_6120_s8_3_3_8() {
     let (condition, reply) = answered(
         "<presence from='juliet@im.example.com/balcony' id='y2bs71v4' to='ch@r@cters@muc.example.com/JulieC'>\
          <x xmlns='http://jabber.org/protocol/muc'/></presence>",
@@ -151,7 +151,7 @@ fn malformed_recipient_is_answered_without_giving_it_back_by_rfc_6120_s8_3_3_8()
 }
 
 #[test]
-fn malformed_sender_is_told_apart_by_rfc_6120_s4_9_3_9() {
+fn malformed_sender_is_an_invalid_from_error_by_rfc_6120_s4_9_3_9() {
     assert!(matches!(
         refused("<message from='@' to='a@b'/>"),
         ParseError::InvalidFrom
@@ -163,7 +163,7 @@ fn malformed_sender_is_told_apart_by_rfc_6120_s4_9_3_9() {
 }
 
 #[test]
-fn what_is_no_stanza_is_told_apart_by_rfc_6120_s4_9_3_24() {
+fn non_stanza_elements_get_distinct_errors_by_rfc_6120_s4_9_3_24() {
     assert!(matches!(
         refused("<pubsub/>"),
         ParseError::UnsupportedStanzaType
@@ -187,7 +187,7 @@ fn what_is_no_stanza_is_told_apart_by_rfc_6120_s4_9_3_24() {
 }
 
 #[test]
-fn what_is_no_xml_is_refused() {
+fn malformed_xml_is_rejected() {
     for xml in [
         "<message>",
         "<message><!-- --></message>",
@@ -218,7 +218,7 @@ fn unknown_attributes_and_declarations_are_kept() {
 }
 
 #[test]
-fn attributes_of_other_namespaces_are_not_those_of_the_stanza() {
+fn namespaced_attributes_are_not_read_as_stanza_attributes() {
     let message = stanza("<message xmlns:x='urn:x' x:to='@' x:from='@' x:type='chat' x:id='1'/>");
     assert_eq!(
         (message.kind, message.to, message.from, message.id),
@@ -235,12 +235,12 @@ fn stanza_is_small() {
 
 proptest! {
     #[test]
-    fn no_bytes_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
+    fn parsing_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
         let _read = Stanza::parse(bytes.into(), &ordinary(), &Limits::default());
     }
 
     #[test]
-    fn what_is_written_reads_back(
+    fn serialised_stanzas_round_trip(
         to in prop::option::of("[a-z]{1,4}@[a-z]{1,4}/\\PC{1,6}"),
         id in prop::option::of("[ -~\u{e9}\u{1f980}\n\t]{0,8}"),
         body in "[ -~\u{e9}]{0,12}",

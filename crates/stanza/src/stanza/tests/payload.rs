@@ -18,7 +18,7 @@ fn children_are_read_in_order_and_text_between_them_is_not() {
 }
 
 #[test]
-fn appended_child_stands_at_the_end_and_leaves_copies_alone() {
+fn appended_child_comes_last_and_does_not_affect_clones() {
     let original = stanza("<message to='a@b'><body>&apos;</body>\n</message>");
     let mut delayed = original.clone();
     delayed.append(Delay::new(jid("b"), 0).to_element());

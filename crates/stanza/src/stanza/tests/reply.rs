@@ -20,7 +20,7 @@ fn error_swaps_addresses_and_keeps_kind_and_id_by_rfc_6120_s8_3() {
 }
 
 #[test]
-fn error_brings_back_what_a_message_said_by_rfc_6120_s8_3_1() {
+fn error_reply_includes_the_original_message_payload_by_rfc_6120_s8_3_1() {
     let original = "<body>x &amp; y</body><p:x p:y='1'/><origin-id xmlns='urn:xmpp:sid:0' id='2'/>";
     let added = "<stanza-id xmlns='urn:xmpp:sid:0' by='d@e' id='3'/>\
         <delay xmlns='urn:xmpp:delay' stamp='2026-01-01T00:00:00Z'/><error/>";
@@ -42,7 +42,7 @@ fn error_brings_back_what_a_message_said_by_rfc_6120_s8_3_1() {
 }
 
 #[test]
-fn error_brings_back_no_large_message_and_none_when_there_is_too_much_to_do() {
+fn error_reply_omits_the_payload_if_large_or_under_overload() {
     let message = |bytes| {
         stanza(&format!(
             "<message><body>{}</body></message>",

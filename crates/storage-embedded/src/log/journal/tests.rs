@@ -293,7 +293,7 @@ fn event() -> impl Strategy<Value = JournalEvent> {
 
 proptest! {
     #[test]
-    fn what_was_synced_survives_whatever_happens(events in prop::collection::vec(event(), 1..40)) {
+    fn synced_records_survive_any_sequence_of_faults(events in prop::collection::vec(event(), 1..40)) {
         let mut log = JournalFixture::begin();
         for event in events {
             match event {
@@ -326,7 +326,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_cut_or_damaged_is_the_end_only_if_nothing_was_durable_behind_it(
+    fn damage_counts_as_the_end_only_if_no_synced_record_follows(
         groups in prop::collection::vec(prop::collection::vec(4..120_usize, 1..5), 1..12),
         segment in any::<prop::sample::Index>(),
         at in any::<prop::sample::Index>(),
@@ -374,7 +374,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_whatever_are_taken_for_a_log(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
+    fn random_bytes_are_never_read_as_records(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         let mut log = JournalFixture::begin();
         log.disk.file(1).bytes.lock().seen.extend(bytes);
         prop_assert_eq!(log.reopen(), []);
@@ -385,7 +385,7 @@ proptest! {
 }
 
 #[test]
-fn what_waited_for_a_sync_that_failed_is_written_again_before_the_next() {
+fn unsynced_records_are_rewritten_after_a_failed_sync() {
     let mut log = JournalFixture::begin();
     log.append(&[50], false);
     log.fail(&[60], None);
@@ -396,7 +396,7 @@ fn what_waited_for_a_sync_that_failed_is_written_again_before_the_next() {
 }
 
 #[test]
-fn a_sync_that_failed_for_somebody_else_has_failed_for_the_writer_too() {
+fn the_writer_notices_another_callers_failed_sync() {
     let mut log = JournalFixture::begin();
     log.append(&[50], false);
     log.disk.file(1).bytes.lock().sync_fails = true;
@@ -411,7 +411,7 @@ fn a_sync_that_failed_for_somebody_else_has_failed_for_the_writer_too() {
 }
 
 #[test]
-fn what_a_failed_group_has_left_does_not_follow_the_next_one() {
+fn leftovers_of_a_failed_group_are_not_recovered() {
     let mut log = JournalFixture::begin();
     log.fail(&[50, 60], None);
     // This record ends exactly where the intact second record of the failed group starts.
@@ -421,11 +421,14 @@ fn what_a_failed_group_has_left_does_not_follow_the_next_one() {
 }
 
 #[test]
-fn a_segment_that_grows_is_left_clean_when_a_failed_group_lies_at_its_end() {
+fn a_failed_group_at_the_end_of_a_segment_is_cleared_on_rotation() {
     let mut log = JournalFixture::begin();
     log.append(&[40], true);
     log.fail(&[50], None);
-    log.journal.segments.prepare(2, SEGMENT_BYTES, || true).unwrap();
+    log.journal
+        .segments
+        .prepare(2, SEGMENT_BYTES, || true)
+        .unwrap();
     log.append(&[60], true);
     let found = log.reopen();
     assert_eq!(found, log.written);
@@ -433,20 +436,23 @@ fn a_segment_that_grows_is_left_clean_when_a_failed_group_lies_at_its_end() {
 }
 
 #[test]
-fn a_part_of_a_failed_group_that_comes_again_does_not_bring_the_rest_back() {
+fn rewriting_part_of_a_failed_group_does_not_revive_the_rest() {
     let mut log = JournalFixture::begin();
     log.fail(&[50, 60], None);
     // Write identical bytes, as a confirmation can. The rest of the failed group would chain onto them again.
     log.mark = 0;
     log.append(&[50], true);
-    log.journal.segments.prepare(2, SEGMENT_BYTES, || true).unwrap();
+    log.journal
+        .segments
+        .prepare(2, SEGMENT_BYTES, || true)
+        .unwrap();
     log.append(&[70], true);
     let found = log.reopen();
     assert_eq!(found, log.written);
 }
 
 #[test]
-fn a_record_in_another_place_is_not_taken_for_one() {
+fn a_record_copied_to_another_offset_is_invalid() {
     let mut log = JournalFixture::begin();
     log.append(&[50], true);
     log.append(&[50], true);
@@ -461,7 +467,7 @@ fn a_record_in_another_place_is_not_taken_for_one() {
 }
 
 #[test]
-fn a_damaged_record_is_named() {
+fn the_error_gives_the_position_of_a_damaged_record() {
     let mut log = JournalFixture::begin();
     log.append(&[2000], true);
     let (place, _) = log.written[0];

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_later_sync_has_taken_along_is_not_synced_again() {
+    fn a_write_covered_by_a_later_sync_is_not_synced_again() {
         let segment = Arc::new(SyncCounter::default());
         let file = SharedSegment::new(segment.clone());
         let syncs = || segment.0.load(Ordering::Relaxed);

@@ -375,7 +375,7 @@ mod tests {
     crate::message_log_suite!(async || Box::new(MemoryLog::new()));
 
     #[tokio::test]
-    async fn logs_told_to_fail_fail_until_told_otherwise() {
+    async fn an_injected_log_failure_lasts_until_cleared() {
         let log = MemoryLog::new();
         let account = BareJid::parse("romeo@montague.example").unwrap();
         let failure = StoreError::Unavailable("injected failure".to_owned());

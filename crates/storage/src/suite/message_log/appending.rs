@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::{
-    HOUR, START, add, all_owed, archive, fill, jid, juliet, with_purpose, message, open, owed, page, romeo,
-    row,
+    HOUR, START, add, all_owed, archive, fill, jid, juliet, message, open, owed, page, romeo, row,
+    with_purpose,
 };
 use crate::error::StoreError;
 use crate::message_log::{
@@ -14,7 +14,9 @@ use crate::message_log::{
 use crate::suite::{AppendDrafts as _, Draft};
 
 /// Every field and every payload byte is read back unchanged.
-pub async fn rows_come_back_as_they_were_appended(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn appended_rows_are_read_back_unchanged(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     let all: Vec<u8> = (0..=u8::MAX).cycle().take(300_000).collect();
     let routed = vec!["balcony".to_owned(), "ċhamber".to_owned()];
     let mut expected = Vec::new();
@@ -36,7 +38,7 @@ pub async fn rows_come_back_as_they_were_appended(log: &impl MessageLog) -> Resu
 }
 
 /// Ids increase within a log even if the clock goes back.
-pub async fn ids_rise_under_a_clock_that_goes_back(
+pub async fn row_ids_increase_when_the_clock_goes_back(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let mut ids = Vec::new();
@@ -52,7 +54,7 @@ pub async fn ids_rise_under_a_clock_that_goes_back(
 }
 
 /// A duplicate within an hour returns the id of the first row.
-pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
+pub async fn a_duplicate_append_returns_the_first_row_id(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let ids = fill(log, 3).await?;
@@ -79,7 +81,7 @@ pub async fn a_second_append_of_an_ingress_id_is_answered_with_the_first_row(
 }
 
 /// A duplicate is detected even if the first row was delivered and not archived.
-pub async fn an_ingress_id_is_remembered_although_its_row_is_kept_no_more(
+pub async fn a_duplicate_is_detected_after_its_row_is_removed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let message = with_purpose(message(0), &owed());
@@ -106,9 +108,7 @@ pub async fn an_ingress_id_is_forgotten_after_an_hour(
 }
 
 /// Sender and recipient each get a row for the same message, in either order.
-pub async fn an_ingress_id_counts_for_one_log_only(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn deduplication_is_per_log(log: &impl MessageLog) -> Result<(), StoreError> {
     add(log, message(0)).await?;
     let mut other = message(0);
     other.account = juliet();
@@ -145,9 +145,7 @@ pub async fn rows_of_one_request_go_to_several_logs(
 }
 
 /// Results are in the order of the rows.
-pub async fn answers_to_appending_are_in_the_order_of_the_rows(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn append_results_are_in_row_order(log: &impl MessageLog) -> Result<(), StoreError> {
     let id = add(log, message(1)).await?;
     let mut fenced = message(3);
     fenced.epoch = 9;
@@ -198,9 +196,7 @@ pub async fn an_older_home_cannot_open_a_log(log: &impl MessageLog) -> Result<()
 }
 
 /// Opening a log returns the last id and the number of owed rows.
-pub async fn a_new_home_is_told_the_end_of_the_log(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn opening_a_log_returns_its_tail(log: &impl MessageLog) -> Result<(), StoreError> {
     let mut last = None;
     for mark in 0..4 {
         last = Some(add(log, with_purpose(message(mark), &owed())).await?);
@@ -212,7 +208,7 @@ pub async fn a_new_home_is_told_the_end_of_the_log(
 }
 
 /// The tail is available for an unwritten log, and after the last row was removed.
-pub async fn the_end_of_a_log_is_told_to_whoever_asks(
+pub async fn the_tail_is_readable_without_opening_the_log(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     assert_eq!(log.tail(&romeo()).await?, Tail::default());
@@ -240,7 +236,9 @@ pub async fn the_end_of_a_log_is_told_to_whoever_asks(
 /// A duplicate's purpose is ignored.
 pub async fn a_duplicate_changes_nothing(log: &impl MessageLog) -> Result<(), StoreError> {
     let first = add(log, message(1)).await?;
-    let answer = log.append_drafts(vec![with_purpose(message(1), &owed())]).await?;
+    let answer = log
+        .append_drafts(vec![with_purpose(message(1), &owed())])
+        .await?;
     assert_eq!(answer, [Appended::Repeat(first)]);
     assert_eq!(all_owed(log).await?, []);
     Ok(())
@@ -274,7 +272,9 @@ pub async fn a_row_is_refused_unless_its_id_is_above_the_last(
 }
 
 /// The logs of different accounts are independent.
-pub async fn logs_are_apart(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn logs_of_different_accounts_are_isolated(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     let ids: Vec<RowId> = fill(log, 3).await?;
     assert_eq!(log.span(&juliet()).await?, None);
     assert_eq!(log.read_owed(&juliet(), None, 10).await?, []);

@@ -1,6 +1,8 @@
 //! Conformance tests for owed (undelivered) rows.
 
-use super::{add, all_owed, archive, with_correspondent, fill, ids, with_purpose, message, owed, romeo, row};
+use super::{
+    add, all_owed, archive, fill, ids, message, owed, romeo, row, with_correspondent, with_purpose,
+};
 use crate::error::StoreError;
 use crate::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
 
@@ -29,7 +31,7 @@ pub async fn owed_rows_are_read_in_order_and_in_pages(
 
 /// A page below both the row and the byte limit is the last. Only current payloads count towards the byte limit, not
 /// metadata or replaced payloads.
-pub async fn a_page_of_what_is_owed_with_room_left_is_the_last(
+pub async fn an_owed_page_below_its_limits_is_the_last(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let mut all = Vec::new();
@@ -67,9 +69,7 @@ pub async fn a_confirmed_row_is_not_owed(log: &impl MessageLog) -> Result<(), St
 }
 
 /// A confirmed row stays in the archive, with its new purpose.
-pub async fn confirming_takes_nothing_from_the_archive(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn a_confirmed_row_stays_in_the_archive(log: &impl MessageLog) -> Result<(), StoreError> {
     let purpose = Purpose::Both(vec!["orchard".to_owned()]);
     let id = add(log, with_purpose(message(0), &purpose)).await?;
     log.confirm(&romeo(), vec![id]).await?;
@@ -101,7 +101,7 @@ async fn fill_after(log: &impl MessageLog) -> Result<Vec<RowId>, StoreError> {
 }
 
 /// The size of the owed rows is available, so that a quota can be enforced.
-pub async fn what_is_owed_has_a_size(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn the_size_of_owed_rows_is_reported(log: &impl MessageLog) -> Result<(), StoreError> {
     assert_eq!(log.owed_bytes(&romeo()).await?, 0);
     let mut large = with_purpose(message(0), &owed());
     large.payload = vec![b'x'; 100_000].into();
@@ -122,7 +122,11 @@ pub async fn owed_rows_are_listed_without_their_payloads(
 ) -> Result<(), StoreError> {
     add(log, message(9)).await?;
     for (mark, with) in (0..).zip(["juliet@capulet.example/balcony", "nurse@capulet.example"]) {
-        add(log, with_correspondent(with_purpose(message(mark), &owed()), with)).await?;
+        add(
+            log,
+            with_correspondent(with_purpose(message(mark), &owed()), with),
+        )
+        .await?;
     }
     let rows = log.read_owed(&romeo(), None, 10).await?;
     let headers: Vec<_> = rows.into_iter().map(Row::into_header).collect();
@@ -158,7 +162,7 @@ pub async fn owed_rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(
 }
 
 /// Confirming an unknown, unowed or already confirmed id changes nothing.
-pub async fn confirmations_of_other_ids_change_nothing(
+pub async fn confirming_an_unowed_id_changes_nothing(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let nobody = RowId::next(None, 0, 0);

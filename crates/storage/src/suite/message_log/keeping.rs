@@ -1,7 +1,8 @@
 //! Conformance tests for replacement, retention and erasure.
 
 use super::{
-    HOUR, START, add, all_owed, archive, fill, juliet, with_purpose, message, open, owed, romeo, row,
+    HOUR, START, add, all_owed, archive, fill, juliet, message, open, owed, romeo, row,
+    with_purpose,
 };
 use crate::error::StoreError;
 use crate::message_log::{
@@ -10,7 +11,7 @@ use crate::message_log::{
 use crate::suite::{AppendDrafts as _, Draft};
 
 /// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
-pub async fn a_tombstone_takes_the_place_of_a_payload(
+pub async fn a_tombstone_replaces_only_the_payload(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let mut original = with_purpose(message(0), &Purpose::Both(vec!["orchard".to_owned()]));
@@ -38,7 +39,9 @@ pub async fn a_tombstone_takes_the_place_of_a_payload(
 }
 
 /// Rows older than the age limit leave the archive.
-pub async fn rows_leave_the_archive_by_age(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn retention_removes_rows_over_the_age_limit(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     let retention = Retention {
         age: HOUR,
@@ -58,7 +61,9 @@ pub async fn rows_leave_the_archive_by_age(log: &impl MessageLog) -> Result<(), 
 }
 
 /// Above the row limit, the oldest rows leave the archive.
-pub async fn rows_leave_the_archive_by_number(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn retention_removes_rows_over_the_row_limit(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     add(log, with_purpose(message(6), &owed())).await?;
     let retention = Retention {
@@ -78,7 +83,7 @@ pub async fn rows_leave_the_archive_by_number(log: &impl MessageLog) -> Result<(
 }
 
 /// Archive retention does not drop undelivered messages.
-pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
+pub async fn a_row_trimmed_from_the_archive_stays_owed(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let both = Purpose::Both(vec!["orchard".to_owned()]);
@@ -101,7 +106,7 @@ pub async fn an_owed_row_leaves_the_archive_and_is_owed_still(
 }
 
 /// Expired owed rows are dropped and counted as lost.
-pub async fn an_owed_row_is_given_up_only_by_count(
+pub async fn an_expired_owed_row_is_counted_as_lost(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     add(log, with_purpose(message(0), &owed())).await?;
@@ -151,7 +156,7 @@ pub async fn a_row_that_is_still_in_the_archive_is_not_lost(
 }
 
 /// Each step respects its limit and reports whether more remains.
-pub async fn retention_goes_in_steps(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn retention_trims_in_bounded_steps(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 10).await?;
     let retention = Retention {
         rows: 1,
@@ -171,7 +176,9 @@ pub async fn retention_goes_in_steps(log: &impl MessageLog) -> Result<(), StoreE
 }
 
 /// An id is never reused, even if the log is empty and the clock goes back.
-pub async fn ids_rise_although_all_rows_are_gone(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn row_ids_increase_after_all_rows_are_trimmed(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     let last = fill(log, 3).await?.last().copied();
     let retention = Retention {
         age: 0,

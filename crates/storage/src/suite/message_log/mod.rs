@@ -28,50 +28,50 @@ use crate::suite::{AppendDrafts as _, Draft};
 macro_rules! message_log_suite {
     ($make:expr) => {
         $crate::message_log_suite! { @ $make,
-            rows_come_back_as_they_were_appended
-            ids_rise_under_a_clock_that_goes_back
-            a_second_append_of_an_ingress_id_is_answered_with_the_first_row
-            an_ingress_id_is_remembered_although_its_row_is_kept_no_more
+            appended_rows_are_read_back_unchanged
+            row_ids_increase_when_the_clock_goes_back
+            a_duplicate_append_returns_the_first_row_id
+            a_duplicate_is_detected_after_its_row_is_removed
             an_ingress_id_is_forgotten_after_an_hour
-            an_ingress_id_counts_for_one_log_only
+            deduplication_is_per_log
             rows_of_one_request_go_to_several_logs
-            answers_to_appending_are_in_the_order_of_the_rows
+            append_results_are_in_row_order
             appends_of_another_epoch_are_refused
             an_older_home_cannot_open_a_log
-            a_new_home_is_told_the_end_of_the_log
-            the_end_of_a_log_is_told_to_whoever_asks
+            opening_a_log_returns_its_tail
+            the_tail_is_readable_without_opening_the_log
             a_duplicate_changes_nothing
             a_row_is_refused_unless_its_id_is_above_the_last
-            logs_are_apart
+            logs_of_different_accounts_are_isolated
             owed_rows_are_read_in_order_and_in_pages
-            a_page_of_what_is_owed_with_room_left_is_the_last
+            an_owed_page_below_its_limits_is_the_last
             a_confirmed_row_is_not_owed
-            confirming_takes_nothing_from_the_archive
+            a_confirmed_row_stays_in_the_archive
             a_row_that_is_only_owed_is_not_in_the_archive
-            confirmations_of_other_ids_change_nothing
-            what_is_owed_has_a_size
+            confirming_an_unowed_id_changes_nothing
+            the_size_of_owed_rows_is_reported
             owed_rows_are_listed_without_their_payloads
             owed_rows_are_found_by_their_ids
-            pages_lead_through_the_archive_both_ways
-            a_page_ends_at_its_limits
+            paging_covers_the_archive_in_both_directions
+            a_page_stays_between_its_cursors
             a_page_of_large_messages_has_fewer_rows
-            a_page_beside_a_row_that_is_not_there_is_refused
-            an_id_is_known_only_whole
+            an_unknown_page_cursor_is_rejected
+            a_row_id_with_the_wrong_salt_is_not_found
             rows_are_found_by_correspondent
             rows_are_found_by_time
-            rows_are_found_by_the_time_that_readers_see
+            time_filters_use_the_receive_time
             rows_are_counted_up_to_a_limit
             rows_are_found_by_their_ids
-            an_archive_has_two_ends
-            rows_are_found_by_what_their_sender_called_them
-            a_tombstone_takes_the_place_of_a_payload
-            rows_leave_the_archive_by_age
-            rows_leave_the_archive_by_number
-            an_owed_row_leaves_the_archive_and_is_owed_still
-            an_owed_row_is_given_up_only_by_count
+            the_span_has_the_first_and_last_archived_ids
+            rows_are_found_by_origin_id
+            a_tombstone_replaces_only_the_payload
+            retention_removes_rows_over_the_age_limit
+            retention_removes_rows_over_the_row_limit
+            a_row_trimmed_from_the_archive_stays_owed
+            an_expired_owed_row_is_counted_as_lost
             a_row_that_is_still_in_the_archive_is_not_lost
-            retention_goes_in_steps
-            ids_rise_although_all_rows_are_gone
+            retention_trims_in_bounded_steps
+            row_ids_increase_after_all_rows_are_trimmed
             an_erased_log_is_gone
             logs_are_listed_by_host_in_pages
         }

@@ -3,8 +3,8 @@
 use rookery_stanza::Jid;
 
 use super::{
-    HOUR, START, add, archive, with_correspondent, fill, ids, jid, with_purpose, matching, message, owed, page,
-    romeo, row,
+    HOUR, START, add, archive, fill, ids, jid, matching, message, owed, page, romeo, row,
+    with_correspondent, with_purpose,
 };
 use crate::error::StoreError;
 use crate::message_log::{
@@ -14,7 +14,7 @@ use crate::message_log::{
 use crate::suite::{AppendDrafts as _, Draft};
 
 /// Paging from either end returns every row exactly once.
-pub async fn pages_lead_through_the_archive_both_ways(
+pub async fn paging_covers_the_archive_in_both_directions(
     log: &impl MessageLog,
 ) -> Result<(), StoreError> {
     let all = fill(log, 7).await?;
@@ -96,7 +96,7 @@ pub async fn a_page_of_large_messages_has_fewer_rows(
 }
 
 /// A page stays between its cursors, and an empty page reports whether rows exist (RSM, XEP-0059 §2.7).
-pub async fn a_page_ends_at_its_limits(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn a_page_stays_between_its_cursors(log: &impl MessageLog) -> Result<(), StoreError> {
     let all = fill(log, 6).await?;
     let [first, second, third, fourth, .., last] = all.as_slice() else {
         return Err(StoreError::Corrupt("not six".to_owned()));
@@ -123,9 +123,7 @@ pub async fn a_page_ends_at_its_limits(log: &impl MessageLog) -> Result<(), Stor
 }
 
 /// An unknown cursor is rejected, which the client sees as `item-not-found` (XEP-0313 §4.1.3, §4.4).
-pub async fn a_page_beside_a_row_that_is_not_there_is_refused(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn an_unknown_page_cursor_is_rejected(log: &impl MessageLog) -> Result<(), StoreError> {
     fill(log, 3).await?;
     let waiting = add(log, with_purpose(message(3), &owed())).await?;
     for id in [RowId::next(None, START, 1), waiting] {
@@ -148,7 +146,9 @@ pub async fn a_page_beside_a_row_that_is_not_there_is_refused(
 }
 
 /// Guessing a row's timestamp is not enough to guess its id.
-pub async fn an_id_is_known_only_whole(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn a_row_id_with_the_wrong_salt_is_not_found(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     let id = add(log, message(0)).await?;
     let guessed = RowId::from_halves(id.order(), id.salt() ^ 1);
     assert_eq!(log.rows(&romeo(), vec![guessed]).await?, [None]);
@@ -241,9 +241,7 @@ pub async fn rows_are_found_by_time(log: &impl MessageLog) -> Result<(), StoreEr
 
 /// Time filters use the receive time that results show (XEP-0313 §4.1.2), not the time in the id, which is later if
 /// the clock was set back.
-pub async fn rows_are_found_by_the_time_that_readers_see(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn time_filters_use_the_receive_time(log: &impl MessageLog) -> Result<(), StoreError> {
     let times = [
         0,
         10,
@@ -334,7 +332,9 @@ pub async fn rows_are_found_by_their_ids(log: &impl MessageLog) -> Result<(), St
 }
 
 /// The archive's span excludes rows that are only owed.
-pub async fn an_archive_has_two_ends(log: &impl MessageLog) -> Result<(), StoreError> {
+pub async fn the_span_has_the_first_and_last_archived_ids(
+    log: &impl MessageLog,
+) -> Result<(), StoreError> {
     assert_eq!(log.span(&romeo()).await?, None);
     add(log, with_purpose(message(100), &owed())).await?;
     assert_eq!(log.span(&romeo()).await?, None);
@@ -354,9 +354,7 @@ pub async fn an_archive_has_two_ends(log: &impl MessageLog) -> Result<(), StoreE
 
 /// A retraction names its target by the sender's `id` (XEP-0424 §4). Results are newest first, because a sender may
 /// reuse an id.
-pub async fn rows_are_found_by_what_their_sender_called_them(
-    log: &impl MessageLog,
-) -> Result<(), StoreError> {
+pub async fn rows_are_found_by_origin_id(log: &impl MessageLog) -> Result<(), StoreError> {
     let (juliet, nurse) = (super::juliet(), jid("nurse@capulet.example").bare());
     let origin = Origin::of("message 1");
     let first = add(log, message(1)).await?;

@@ -53,7 +53,7 @@ fn challenges_and_responses_alternate_until_success_s6_4() {
 }
 
 #[test]
-fn an_initial_response_is_absent_or_empty_or_there_s6_4_2() {
+fn initial_response_may_be_absent_empty_or_present_s6_4_2() {
     assert_eq!(
         TestStream::greeted().feed(&auth("PLAIN", "")),
         "[start PLAIN None]"
@@ -69,7 +69,7 @@ fn an_initial_response_is_absent_or_empty_or_there_s6_4_2() {
 }
 
 #[test]
-fn an_empty_response_is_a_response_s6_4_3() {
+fn empty_sasl_response_is_accepted_s6_4_3() {
     for empty in ["", "="] {
         let mut test = TestStream::greeted();
         test.feed(AUTH);
@@ -144,7 +144,7 @@ fn plain_without_tls_needs_encryption_s6_5_4() {
 }
 
 #[test]
-fn a_response_to_no_challenge_and_elements_inside_are_malformed_s6_5_8() {
+fn unsolicited_response_and_child_elements_are_malformed_s6_5_8() {
     let mut test = TestStream::greeted();
     assert_eq!(
         test.feed(&sasl("response", "cj0x")),
@@ -178,7 +178,7 @@ fn a_client_may_try_again_until_the_retries_are_used_up_s6_4_5() {
 }
 
 #[test]
-fn every_auth_is_an_attempt_whatever_becomes_of_it_s6_4_5() {
+fn every_auth_element_counts_as_an_attempt_s6_4_5() {
     let mut test = TestStream::greeted();
     test.feed(&auth("CRAM-MD5", ""));
     test.feed(&auth("PLAIN", "?"));
@@ -201,7 +201,7 @@ fn a_fatal_failure_ends_the_stream_at_once() {
 }
 
 #[test]
-fn the_claim_of_a_protected_header_has_to_hold_s6_4_6() {
+fn header_from_over_tls_must_match_the_authenticated_account_s6_4_6() {
     let hello = CLIENT_HEADER.replace(" to=", " from='romeo@im.example.com' to=");
     let mut test = TestStream::secure();
     test.feed(&hello);
@@ -241,7 +241,7 @@ fn nothing_is_read_while_the_authenticator_works() {
 }
 
 #[test]
-fn after_success_the_stream_waits_until_its_connection_has_moved() {
+fn input_pauses_after_sasl_success_until_the_connection_has_moved() {
     let mut test = TestStream::greeted();
     assert_eq!(
         test.feed(&format!("{AUTH}{CLIENT_HEADER}")),
@@ -263,7 +263,7 @@ fn an_authenticated_client_does_not_authenticate_again_s4_9_3_12() {
 }
 
 #[test]
-fn a_late_reply_changes_nothing() {
+fn late_sasl_reply_is_ignored() {
     let mut test = TestStream::greeted();
     assert_eq!(test.handle(success()), "", "no request is pending");
     test.feed(AUTH);
@@ -273,7 +273,7 @@ fn a_late_reply_changes_nothing() {
 }
 
 #[test]
-fn a_negotiation_can_move_between_threads() {
+fn negotiation_types_are_send() {
     fn is_send<T: Send>() {}
     is_send::<Negotiation>();
     is_send::<Effect>();

@@ -11,7 +11,7 @@ fn answer() -> Input {
 }
 
 #[test]
-fn a_request_that_the_host_answers_is_handed_out_and_answered_xep0077_s3_1_1() {
+fn registration_request_is_handled_before_authentication_xep0077_s3_1_1() {
     let mut test = TestStream::greeted();
     assert_eq!(
         test.feed(REGISTER_GET),
@@ -29,7 +29,10 @@ fn a_request_that_the_host_answers_is_handed_out_and_answered_xep0077_s3_1_1() {
         "<iq from='im.example.com' id='r1' type='error'><error type='cancel'>\
          <conflict xmlns='urn:ietf:params:xml:ns:xmpp-stanzas'/></error></iq>"
     );
-    assert!(test.feed(AUTH).starts_with("[start"), "the client can now log in");
+    assert!(
+        test.feed(AUTH).starts_with("[start"),
+        "the client can now log in"
+    );
 }
 
 #[test]
@@ -38,7 +41,8 @@ fn any_other_stanza_is_still_not_authorized_rfc6120_s4_3_5() {
         REGISTER_GET.replace("jabber:iq:register", "jabber:iq:roster"),
         REGISTER_GET.replace("'get'", "'result'"),
         REGISTER_GET.replace("'get'", "'get' to='other.example'"),
-        REGISTER_GET.replace("iq id", "message id")
+        REGISTER_GET
+            .replace("iq id", "message id")
             .replace("/iq", "/message"),
     ] {
         assert_error(&TestStream::greeted().feed(&stanza), "not-authorized");
@@ -46,14 +50,14 @@ fn any_other_stanza_is_still_not_authorized_rfc6120_s4_3_5() {
 }
 
 #[test]
-fn nothing_is_asked_without_tls_xep0077_s11() {
+fn registration_requires_tls_xep0077_s11() {
     let mut test = TestStream::clear();
     test.feed(CLIENT_HEADER);
     assert_error(&test.feed(REGISTER_GET), "not-authorized");
 }
 
 #[test]
-fn a_request_with_a_fault_of_its_own_is_told_so_and_may_come_again_rfc6120_s8_2_3() {
+fn malformed_registration_request_gets_an_error_and_can_be_retried_rfc6120_s8_2_3() {
     let mut test = TestStream::greeted();
     for (request, id, condition) in [
         (REGISTER_GET.replace("id='r1' ", ""), "", "bad-request"),
@@ -63,8 +67,16 @@ fn a_request_with_a_fault_of_its_own_is_told_so_and_may_come_again_rfc6120_s8_2_
             "bad-request",
         ),
         (REGISTER_GET.replace("type='get'", ""), "r1", "bad-request"),
-        (REGISTER_GET.replace("'get'", "'register'"), "r1", "bad-request"),
-        (REGISTER_GET.replace("'get'", "'get' to='@'"), "r1", "jid-malformed"),
+        (
+            REGISTER_GET.replace("'get'", "'register'"),
+            "r1",
+            "bad-request",
+        ),
+        (
+            REGISTER_GET.replace("'get'", "'get' to='@'"),
+            "r1",
+            "jid-malformed",
+        ),
         (
             REGISTER_GET.replace("</iq>", "<query xmlns='jabber:iq:register'/></iq>"),
             "r1",
@@ -79,7 +91,7 @@ fn a_request_with_a_fault_of_its_own_is_told_so_and_may_come_again_rfc6120_s8_2_
 }
 
 #[test]
-fn a_fault_of_what_is_not_answered_is_still_not_authorized_rfc6120_s4_3_5() {
+fn other_malformed_stanzas_are_not_authorized_rfc6120_s4_3_5() {
     for stanza in [
         "<iq type='get'><query xmlns='jabber:iq:roster'/></iq>",
         "<iq type='result'><query xmlns='jabber:iq:register'/></iq>",
@@ -93,7 +105,7 @@ fn a_fault_of_what_is_not_answered_is_still_not_authorized_rfc6120_s4_3_5() {
 
 /// Together, these requests exceed every pre-authentication limit.
 #[test]
-fn one_stream_makes_any_number_of_accounts_xep0077_s3_1_1() {
+fn one_stream_can_register_any_number_of_accounts_xep0077_s3_1_1() {
     let mut test = TestStream::greeted();
     let set = REGISTER_GET.replace("'get'", "'set'");
     for _ in 0..2000 {
@@ -109,11 +121,14 @@ fn one_stream_makes_any_number_of_accounts_xep0077_s3_1_1() {
         let output = test.handle(Input::Answered(Err(Condition::Conflict.into())));
         assert!(output.contains("<conflict"), "{output}");
     }
-    assert!(test.feed(AUTH).starts_with("[start"), "the client can now log in");
+    assert!(
+        test.feed(AUTH).starts_with("[start"),
+        "the client can now log in"
+    );
 }
 
 #[test]
-fn nobody_keeps_a_connection_by_asking_again_and_again_xep0077_s3_1_1() {
+fn repeated_requests_cannot_extend_the_timeout_forever_xep0077_s3_1_1() {
     let mut test = TestStream::greeted();
     for _ in 0..10 {
         test.feed(REGISTER_GET);
@@ -126,7 +141,7 @@ fn nobody_keeps_a_connection_by_asking_again_and_again_xep0077_s3_1_1() {
 }
 
 #[test]
-fn whom_a_client_says_that_it_is_does_not_count_rfc6120_s8_1_2_1() {
+fn from_attribute_is_ignored_before_authentication_rfc6120_s8_1_2_1() {
     let mut test = TestStream::greeted();
     let named = REGISTER_GET.replace("'get'", "'set' from='juliet@im.example.com'");
     assert_eq!(
@@ -140,7 +155,7 @@ fn whom_a_client_says_that_it_is_does_not_count_rfc6120_s8_1_2_1() {
 }
 
 #[test]
-fn a_form_may_be_filled_in_with_care_xep0077_s3_1() {
+fn registration_form_extends_the_negotiation_timeout_xep0077_s3_1() {
     let mut test = TestStream::greeted();
     test.feed(REGISTER_GET);
     test.handle(answer());
@@ -149,7 +164,7 @@ fn a_form_may_be_filled_in_with_care_xep0077_s3_1() {
 }
 
 #[test]
-fn an_answer_that_comes_too_late_changes_nothing() {
+fn registration_reply_after_the_timeout_is_ignored() {
     let mut test = TestStream::greeted();
     test.feed(REGISTER_GET);
     assert_error(&test.wait(3600), "connection-timeout");

@@ -12,7 +12,7 @@ fn bind(inside: &str) -> String {
 }
 
 #[test]
-fn the_server_chooses_a_resource_or_takes_the_clients_s7_6_1_s7_7_1() {
+fn resource_is_server_generated_or_client_supplied_s7_6_1_s7_7_1() {
     assert_eq!(TestStream::authenticated().feed(BIND), "[bind None]");
     let mut test = TestStream::authenticated();
     assert_eq!(
@@ -36,7 +36,7 @@ fn an_empty_resource_leaves_the_choice_to_the_server_s7_7_2_1() {
 }
 
 #[test]
-fn binding_is_a_set_s7_6_1() {
+fn bind_request_must_be_an_iq_set_s7_6_1() {
     let get = BIND.replace("'set'", "'get'");
     let output = TestStream::authenticated().feed(&get);
     assert_eq!(
@@ -63,10 +63,12 @@ fn a_refused_resource_may_be_followed_by_another_until_the_retries_are_used_up_s
 #[test]
 fn binding_is_addressed_to_the_server_or_the_account_s7_1() {
     for to in [HOST, ACCOUNT] {
-        let output = TestStream::authenticated().feed(&BIND.replace(" id", &format!(" to='{to}' id")));
+        let output =
+            TestStream::authenticated().feed(&BIND.replace(" id", &format!(" to='{to}' id")));
         assert_eq!(output, "[bind None]");
     }
-    let output = TestStream::authenticated().feed(&BIND.replace(" id", " to='romeo@example.net' id"));
+    let output =
+        TestStream::authenticated().feed(&BIND.replace(" id", " to='romeo@example.net' id"));
     assert_error(&output, "not-authorized");
 }
 
@@ -91,7 +93,7 @@ fn stanzas_before_authentication_are_not_authorized_s4_9_3_12() {
 }
 
 #[test]
-fn stanzas_that_follow_the_request_wait_for_its_answer_s10_1() {
+fn pipelined_stanzas_wait_for_the_bind_result_s10_1() {
     let mut test = TestStream::authenticated();
     assert_eq!(test.feed(&format!("{BIND}<presence/>")), "[bind None]");
     assert!(!test.stream.wants_input());
@@ -102,7 +104,7 @@ fn stanzas_that_follow_the_request_wait_for_its_answer_s10_1() {
 }
 
 #[test]
-fn who_is_bound_is_not_allowed_to_bind_again_s7_6_2_2() {
+fn second_bind_request_is_not_allowed_s7_6_2_2() {
     for to in ["", " to='im.example.com'"] {
         let mut test = TestStream::bound();
         assert_eq!(
@@ -112,11 +114,15 @@ fn who_is_bound_is_not_allowed_to_bind_again_s7_6_2_2() {
         assert_eq!(test.feed("<presence/>"), "[stanza <presence/>]");
     }
     let to_romeo = BIND.replace(" id", " to='romeo@example.net' id");
-    assert!(TestStream::bound().feed(&to_romeo).starts_with("[stanza <iq "));
+    assert!(
+        TestStream::bound()
+            .feed(&to_romeo)
+            .starts_with("[stanza <iq ")
+    );
 }
 
 #[test]
-fn a_late_answer_changes_nothing() {
+fn late_bind_result_is_ignored() {
     let mut test = TestStream::authenticated();
     assert_eq!(test.handle(bound("balcony")), "", "no request is pending");
     test.feed(BIND);

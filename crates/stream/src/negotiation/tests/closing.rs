@@ -8,7 +8,11 @@ const END: &str = "</stream:stream>";
 
 #[test]
 fn a_stream_that_the_client_closes_is_closed_in_return_s4_4() {
-    for mut test in [TestStream::greeted(), TestStream::authenticated(), TestStream::bound()] {
+    for mut test in [
+        TestStream::greeted(),
+        TestStream::authenticated(),
+        TestStream::bound(),
+    ] {
         assert_eq!(
             test.feed(END),
             "[closing ByPeer]</stream:stream>[disconnect]"
@@ -23,7 +27,7 @@ fn a_stream_that_the_client_closes_is_closed_in_return_s4_4() {
 }
 
 #[test]
-fn stanzas_before_the_end_are_taken_s4_4() {
+fn stanzas_before_the_closing_tag_are_processed_s4_4() {
     let output = TestStream::bound().feed("<presence type='unavailable'/></stream:stream>");
     assert_eq!(
         output,
@@ -47,7 +51,7 @@ fn a_stream_that_the_server_closes_waits_for_the_client_and_takes_its_stanzas_s4
 }
 
 #[test]
-fn a_client_that_does_not_close_is_not_waited_for_s4_4() {
+fn client_that_does_not_close_its_stream_is_disconnected_after_a_timeout_s4_4() {
     let mut test = TestStream::bound();
     test.handle(Input::Close);
     assert_eq!(test.wait(4), "");
@@ -56,7 +60,7 @@ fn a_client_that_does_not_close_is_not_waited_for_s4_4() {
 }
 
 #[test]
-fn after_an_error_nothing_but_the_end_counts_s4_9_1_1() {
+fn only_the_closing_tag_is_processed_after_a_stream_error_s4_9_1_1() {
     let mut test = TestStream::bound();
     let shutdown = StreamError::new(StreamCondition::Conflict);
     assert_eq!(
@@ -74,7 +78,7 @@ fn after_an_error_nothing_but_the_end_counts_s4_9_1_1() {
 }
 
 #[test]
-fn when_the_server_stops_a_client_may_finish_what_it_has_to_say_s4_4() {
+fn stanzas_are_still_accepted_after_system_shutdown_s4_4() {
     let mut test = TestStream::bound();
     let shutdown = StreamError::new(StreamCondition::SystemShutdown);
     assert_eq!(
@@ -106,7 +110,7 @@ fn a_client_that_reports_an_error_is_closed_in_return_s4_9_1_1() {
 }
 
 #[test]
-fn a_stream_that_ends_before_its_header_is_opened_first_s4_9_1_2() {
+fn header_is_sent_before_an_early_close_s4_9_1_2() {
     let mut test = TestStream::clear();
     let shutdown = StreamError::new(StreamCondition::SystemShutdown);
     let output = test.handle(Input::Shutdown(shutdown));
@@ -124,7 +128,7 @@ fn a_stream_that_ends_before_its_header_is_opened_first_s4_9_1_2() {
 }
 
 #[test]
-fn after_xml_that_is_refused_nothing_is_understood_any_more() {
+fn input_after_rejected_xml_is_ignored() {
     for refused in [
         "<message><body>No closing tag!</message>",
         "<message><body>&oops;</body></message>",
@@ -152,7 +156,10 @@ fn see_other_host_waits_for_tls_s4_9_3_19() {
     assert_eq!(test.handle(redirect()), "");
     test.feed(STARTTLS);
     test.handle(Input::TlsEstablished(TlsFacts::default()));
-    assert_eq!(test.feed(CLIENT_HEADER), header(2, " version='1.0'") + expected);
+    assert_eq!(
+        test.feed(CLIENT_HEADER),
+        header(2, " version='1.0'") + expected
+    );
 
     assert_eq!(TestStream::bound().handle(redirect()), expected);
 
@@ -182,7 +189,7 @@ fn a_negotiation_that_takes_too_long_times_out_s4_9_3_4() {
 }
 
 #[test]
-fn a_silent_connection_is_probed_by_a_space_s4_6_1() {
+fn idle_connection_gets_a_white_space_keepalive_s4_6_1() {
     let mut test = TestStream::bound();
     assert_eq!(test.wait(299), "");
     assert_eq!(test.wait(1), " ");
@@ -193,7 +200,7 @@ fn a_silent_connection_is_probed_by_a_space_s4_6_1() {
 }
 
 #[test]
-fn a_keepalive_of_zero_is_none() {
+fn keepalive_of_zero_disables_keepalives() {
     let test = TestStream::bound_with(Config {
         keepalive_seconds: 0,
         ..Config::default()

@@ -36,7 +36,7 @@ fn after_tls_a_new_stream_without_starttls_begins_s5_4_3_3() {
 }
 
 #[test]
-fn optional_starttls_stands_beside_mechanisms_without_plain_s6_3_4() {
+fn optional_starttls_is_offered_with_mechanisms_except_plain_s6_3_4() {
     let output = starttls(StartTls::Optional).feed(CLIENT_HEADER);
     assert!(
         output.contains("<starttls xmlns='urn:ietf:params:xml:ns:xmpp-tls'/>"),
@@ -52,7 +52,7 @@ fn optional_starttls_stands_beside_mechanisms_without_plain_s6_3_4() {
 }
 
 #[test]
-fn whatever_follows_starttls_in_the_clear_ends_the_stream_s5_4_3_1() {
+fn plaintext_after_starttls_closes_the_stream_s5_4_3_1() {
     for injected in [CLIENT_HEADER, "<", "\n<", AUTH, "\u{16}\u{3}\u{1}"] {
         let mut test = starttls(StartTls::Required);
         test.feed(CLIENT_HEADER);
@@ -70,7 +70,10 @@ fn white_space_after_starttls_is_dropped_for_clients_that_break_s5_3_3() {
     test.feed(CLIENT_HEADER);
     assert_eq!(test.feed(&format!("{STARTTLS}\n")), PROCEED);
     assert_eq!(test.handle(Input::TlsEstablished(TlsFacts::default())), "");
-    assert!(test.feed(CLIENT_HEADER).contains("<mechanism>PLAIN</mechanism>"));
+    assert!(
+        test.feed(CLIENT_HEADER)
+            .contains("<mechanism>PLAIN</mechanism>")
+    );
 }
 
 #[test]
@@ -99,7 +102,7 @@ fn starttls_that_is_not_offered_or_malformed_fails_s5_4_2_2() {
 }
 
 #[test]
-fn a_handshake_that_takes_too_long_ends_without_a_word_s5_4_3_2() {
+fn tls_handshake_timeout_disconnects_without_a_stream_error_s5_4_3_2() {
     let mut test = starttls(StartTls::Required);
     test.feed(CLIENT_HEADER);
     test.feed(STARTTLS);
@@ -128,5 +131,9 @@ fn tls_comes_before_sasl_s5_3_4() {
         test.feed(AUTH),
         "<failure xmlns='urn:ietf:params:xml:ns:xmpp-sasl'><encryption-required/></failure>"
     );
-    assert_eq!(test.feed(STARTTLS), PROCEED, "the client may still start TLS");
+    assert_eq!(
+        test.feed(STARTTLS),
+        PROCEED,
+        "the client may still start TLS"
+    );
 }

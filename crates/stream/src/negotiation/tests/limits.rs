@@ -31,14 +31,14 @@ fn a_stanza_of_the_announced_size_is_accepted_and_a_larger_one_is_not_s13_12() {
 }
 
 #[test]
-fn before_authentication_less_is_accepted_s13_12() {
+fn stanza_size_limit_is_lower_before_authentication_s13_12() {
     let mut test = TestStream::greeted();
     let output = test.feed(&format!("<auth>{}</auth>", "x".repeat(10_000)));
     assert_error(&output, "policy-violation");
 }
 
 #[test]
-fn all_that_comes_before_authentication_is_bounded_s13_12() {
+fn total_input_before_authentication_is_limited_s13_12() {
     let mut test = TestStream::greeted();
     let abort = format!("<abort xmlns='{}'/>", ns::SASL);
     let some = abort.repeat(100);
@@ -63,7 +63,7 @@ fn all_that_comes_before_authentication_is_bounded_s13_12() {
 }
 
 #[test]
-fn what_arrives_while_nothing_is_read_is_bounded() {
+fn input_buffered_while_paused_is_limited() {
     let mut test = TestStream::authenticated();
     test.feed(BIND);
     let some = "<presence/>".repeat(10_000);
@@ -93,7 +93,7 @@ fn depth_and_attributes_are_bounded() {
 }
 
 #[test]
-fn the_limit_that_was_exceeded_is_named_to_the_owner_of_the_connection_s4_9_3_14() {
+fn closing_effect_reports_the_exceeded_limit_s4_9_3_14() {
     use crate::Limit;
     let named = |mut test: TestStream, input: &str| {
         let mut effects = Vec::new();

@@ -43,7 +43,7 @@ fn binding_limits_and_further_features_are_offered_after_authentication_s7_4() {
 }
 
 #[test]
-fn the_answer_is_addressed_to_the_bare_jid_in_from_s4_7_2() {
+fn response_header_is_addressed_to_the_bare_jid_in_from_s4_7_2() {
     let mut test = TestStream::secure();
     let output = test.feed(&hello(
         "from='Juliet@im.example.com/x' to='im.example.com' version='1.0'",
@@ -66,7 +66,7 @@ fn every_stream_gets_an_id_of_its_own_and_the_clients_is_ignored_s4_7_3() {
 }
 
 #[test]
-fn the_lower_version_is_answered_s4_7_5() {
+fn response_header_has_the_lower_version_s4_7_5() {
     let output = TestStream::secure().feed(&hello("to='im.example.com' version='1.13'"));
     assert!(
         output.starts_with(&(header(1, " version='1.0'") + "<stream:features>")),
@@ -75,7 +75,7 @@ fn the_lower_version_is_answered_s4_7_5() {
 }
 
 #[test]
-fn a_stream_without_version_is_refused_without_version_s4_7_5() {
+fn header_without_a_version_gets_an_error_and_no_version_s4_7_5() {
     let output = TestStream::secure().feed(&hello("to='im.example.com'"));
     assert_eq!(output, header(1, "") + &error("unsupported-version"));
 }
@@ -90,7 +90,7 @@ fn another_major_version_is_unsupported_s4_9_3_25() {
 }
 
 #[test]
-fn an_unknown_host_is_told_by_a_known_one_s4_9_1_3_s4_9_3_6() {
+fn host_unknown_error_comes_from_the_default_host_s4_9_1_3_s4_9_3_6() {
     for to in [
         "unknown.example",
         "",
@@ -107,7 +107,7 @@ fn an_unknown_host_is_told_by_a_known_one_s4_9_1_3_s4_9_3_6() {
 }
 
 #[test]
-fn each_host_speaks_for_itself_s4_7_1() {
+fn response_header_is_from_the_requested_host_s4_7_1() {
     let mut test = TestStream::secure();
     let output = test.feed(&hello("to='OTHER.example' version='1.0'"));
     assert!(output.contains(" from='other.example' "), "{output}");
@@ -115,7 +115,7 @@ fn each_host_speaks_for_itself_s4_7_1() {
 }
 
 #[test]
-fn a_client_that_names_no_host_gets_the_one_of_tls_or_the_default_s4_7_2() {
+fn header_without_to_uses_the_sni_or_default_host_s4_7_2() {
     let output = TestStream::secure().feed(&hello("version='1.0'"));
     assert!(
         output.starts_with(&(header(1, " version='1.0'") + "<stream:features>")),
@@ -147,7 +147,7 @@ fn another_stream_namespace_is_invalid_s4_8_1_s4_9_1_2() {
 }
 
 #[test]
-fn only_the_content_namespace_of_clients_is_served_s4_8_3() {
+fn content_namespace_must_be_jabber_client_s4_8_3() {
     for namespace in ["jabber:server", "jabber:component:accept", "urn:x"] {
         let output = TestStream::secure().feed(&format!(
             "<stream:stream to='im.example.com' version='1.0' xmlns='{namespace}' \
@@ -195,7 +195,7 @@ fn prefix_free_canonicalization_is_served_s4_8_2() {
 }
 
 #[test]
-fn a_root_that_is_no_stream_is_bad_format_s4_9_3_1() {
+fn root_element_other_than_stream_is_bad_format_s4_9_3_1() {
     let output = TestStream::secure().feed(
         "<stream:x to='im.example.com' version='1.0' xmlns='jabber:client' \
          xmlns:stream='http://etherx.jabber.org/streams'>",
@@ -248,7 +248,7 @@ fn a_from_that_names_no_account_is_ignored_on_every_stream_s4_7_1() {
 }
 
 #[test]
-fn an_authenticated_client_stays_with_its_host_and_account() {
+fn restarted_stream_cannot_change_host_or_account() {
     for (attributes, condition) in [
         ("to='other.example' version='1.0'", "not-authorized"),
         (
@@ -275,7 +275,7 @@ fn white_space_before_the_header_is_tolerated_s11_7() {
 }
 
 #[test]
-fn a_second_header_without_a_restart_is_no_header_s4_3_3() {
+fn second_header_without_a_restart_is_a_stream_error_s4_3_3() {
     let mut test = TestStream::greeted();
     assert_error(&test.feed(CLIENT_HEADER), "restricted-xml");
 

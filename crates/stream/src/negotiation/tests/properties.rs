@@ -103,7 +103,7 @@ fn assert_ends_once(transcript: &str) {
 
 proptest! {
     #[test]
-    fn any_bytes_end_in_at_most_one_error(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
+    fn random_bytes_cause_at_most_one_stream_error(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         for security in [
             Security::StartTls(StartTls::Required),
             Security::StartTls(StartTls::Off),
@@ -114,7 +114,7 @@ proptest! {
     }
 
     #[test]
-    fn any_dialogue_ends_in_at_most_one_error(input in client_input(), flip in any::<Option<(u16, u8)>>()) {
+    fn any_element_sequence_causes_at_most_one_stream_error(input in client_input(), flip in any::<Option<(u16, u8)>>()) {
         let mut input = input;
         if let Some((at, byte)) = flip && !input.is_empty() {
             let at = usize::from(at) % input.len();
@@ -124,7 +124,7 @@ proptest! {
     }
 
     #[test]
-    fn how_bytes_are_cut_does_not_matter(input in client_input(), cuts in any::<[u16; 4]>()) {
+    fn effects_do_not_depend_on_how_the_input_is_split(input in client_input(), cuts in any::<[u16; 4]>()) {
         let whole = run_stream(Security::DirectTls, &[&input]);
         let mut at: Vec<usize> = cuts.iter().map(|&cut| usize::from(cut) % (input.len() + 1)).collect();
         at.extend([0, input.len()]);

@@ -49,7 +49,7 @@ fn failure(condition: &str) -> String {
 }
 
 #[test]
-fn what_can_be_done_in_one_step_is_announced_inside_tls_only_xep0388_xep0386() {
+fn sasl2_and_inline_features_are_offered_only_over_tls_xep0388_xep0386() {
     let offered = "<authentication xmlns='urn:xmpp:sasl:2'><mechanism>SCRAM-SHA-1</mechanism>\
         <mechanism>PLAIN</mechanism><inline><bind xmlns='urn:xmpp:bind:0'><inline>\
         <feature var='urn:xmpp:carbons:2'/></inline></bind><sm xmlns='urn:xmpp:sm:3'/><fast xmlns='urn:xmpp:fast:0'>\
@@ -104,7 +104,7 @@ fn a_resource_is_bound_before_success_xep0386() {
 }
 
 #[test]
-fn a_client_without_a_name_gets_another_resource_each_time_xep0386() {
+fn client_without_a_user_agent_id_gets_a_random_resource_xep0386() {
     let mut test = TestStream::greeted();
     test.feed(&bind(""));
     test.handle(granted(None));
@@ -152,7 +152,7 @@ fn stream_management_is_enabled_with_the_resource_xep0386_xep0198() {
 }
 
 #[test]
-fn a_session_begins_in_the_state_that_its_client_says_xep0386_xep0352() {
+fn inline_client_state_applies_to_the_new_session_xep0386_xep0352() {
     let mut test = TestStream::greeted();
     test.feed(&bind("<inactive xmlns='urn:xmpp:csi:0'/>"));
     test.handle(granted(Some("made")));
@@ -174,7 +174,7 @@ fn resuming() -> TestStream {
 }
 
 #[test]
-fn another_stream_goes_on_in_one_step_without_features_xep0198() {
+fn inline_resumption_succeeds_without_stream_features_xep0198() {
     let mut test = resuming();
     assert_eq!(
         test.handle(resumed()),
@@ -187,7 +187,7 @@ fn another_stream_goes_on_in_one_step_without_features_xep0198() {
 }
 
 #[test]
-fn a_stream_that_cannot_go_on_is_replaced_in_the_same_step_xep0198() {
+fn failed_inline_resumption_falls_back_to_binding_xep0198() {
     let mut test = resuming();
     assert_eq!(
         test.handle(Input::ResumeRefused(sm_element("failed"))),
@@ -232,7 +232,7 @@ fn challenges_responses_and_tasks_alternate_xep0388() {
 }
 
 #[test]
-fn a_failure_leaves_everything_as_it_was_xep0388() {
+fn client_can_retry_after_a_sasl2_failure_xep0388() {
     let mut test = TestStream::greeted();
     test.feed(&bind(""));
     let refused = Input::Sasl(SaslReply::Failure {
@@ -259,13 +259,19 @@ fn abort_is_answered_by_aborted_xep0388() {
 #[test]
 fn mechanisms_that_are_not_offered_and_bad_base64_fail_xep0388() {
     let other = authenticate("").replace("SCRAM-SHA-1", "CRAM-MD5");
-    assert_eq!(TestStream::greeted().feed(&other), failure("invalid-mechanism"));
+    assert_eq!(
+        TestStream::greeted().feed(&other),
+        failure("invalid-mechanism")
+    );
     let bad = authenticate("").replace("biws", "?");
-    assert_eq!(TestStream::greeted().feed(&bad), failure("incorrect-encoding"));
+    assert_eq!(
+        TestStream::greeted().feed(&bad),
+        failure("incorrect-encoding")
+    );
 }
 
 #[test]
-fn whoever_says_anything_else_during_an_exchange_is_disconnected_xep0388() {
+fn unrelated_input_during_an_exchange_closes_the_stream_xep0388() {
     let others = [
         "\n".to_owned(),
         "<presence/>".to_owned(),
@@ -283,7 +289,7 @@ fn whoever_says_anything_else_during_an_exchange_is_disconnected_xep0388() {
 }
 
 #[test]
-fn a_line_feed_behind_an_element_does_not_break_into_the_exchange() {
+fn line_feed_right_after_an_element_does_not_abort_the_exchange() {
     let mut test = TestStream::greeted();
     test.feed(&format!("{}\n", authenticate("")));
     let challenge = test.handle(Input::Sasl(SaslReply::Challenge(Vec::new())));
@@ -293,7 +299,7 @@ fn a_line_feed_behind_an_element_does_not_break_into_the_exchange() {
 }
 
 #[test]
-fn nobody_authenticates_twice_xep0388() {
+fn second_authentication_is_not_authorized_xep0388() {
     let mut test = TestStream::greeted();
     test.feed(&authenticate(""));
     test.handle(granted(None));
@@ -302,7 +308,7 @@ fn nobody_authenticates_twice_xep0388() {
 }
 
 #[test]
-fn attempts_of_both_profiles_count_together_s6_4_5() {
+fn sasl_and_sasl2_attempts_share_one_limit_s6_4_5() {
     let mut test = TestStream::greeted();
     for _ in 0..2 {
         test.feed(&authenticate("").replace("biws", "?"));

@@ -4,7 +4,8 @@ use super::*;
 
 #[test]
 fn many_stanzas_come_out_of_one_read_in_order_s10_1() {
-    let output = TestStream::bound().feed("<presence/> <message to='a@b'/>\n<iq id='1' type='result'/>");
+    let output =
+        TestStream::bound().feed("<presence/> <message to='a@b'/>\n<iq id='1' type='result'/>");
     assert_eq!(
         output,
         "[stanza <presence/>][stanza <message to='a@b'/>][stanza <iq id='1' type='result'/>]"
@@ -12,7 +13,7 @@ fn many_stanzas_come_out_of_one_read_in_order_s10_1() {
 }
 
 #[test]
-fn a_burst_is_taken_in_turns_and_in_order_s10_1() {
+fn burst_of_stanzas_is_processed_in_ordered_batches_s10_1() {
     let mut test = TestStream::bound();
     let each = |write: fn(u32) -> String| (0..200).map(write).collect::<Vec<_>>().concat();
     let burst = each(|id| format!("<message id='{id}'/>"));
@@ -27,7 +28,7 @@ fn a_burst_is_taken_in_turns_and_in_order_s10_1() {
 }
 
 #[test]
-fn white_space_between_stanzas_is_silent_s11_7() {
+fn white_space_between_stanzas_is_ignored_s11_7() {
     assert_eq!(TestStream::bound().feed(" \n\t\r\n "), "");
 }
 
@@ -77,7 +78,7 @@ fn unknown_first_level_elements_are_unsupported_s4_8_4_s4_9_3_24() {
 }
 
 #[test]
-fn stanzas_of_servers_have_no_place_here_s4_8_3() {
+fn jabber_server_stanzas_are_an_invalid_namespace_s4_8_3() {
     for mut test in [TestStream::greeted(), TestStream::bound()] {
         assert_eq!(
             test.feed("<message xmlns='jabber:server'/>"),
@@ -89,13 +90,17 @@ fn stanzas_of_servers_have_no_place_here_s4_8_3() {
 #[test]
 fn a_stanza_with_a_prefix_is_refused_s4_8_5() {
     let stanza = "<c:message xmlns:c='jabber:client'><c:body>hi</c:body></c:message>";
-    for mut test in [TestStream::greeted(), TestStream::authenticated(), TestStream::bound()] {
+    for mut test in [
+        TestStream::greeted(),
+        TestStream::authenticated(),
+        TestStream::bound(),
+    ] {
         assert_eq!(test.feed(stanza), error("bad-namespace-prefix"));
     }
 }
 
 #[test]
-fn refused_xml_gets_its_condition_s11() {
+fn rejected_xml_gets_the_matching_stream_error_s11() {
     for (xml, condition) in [
         (
             "<message><foo:body>What is this foo?</foo:body></message>",

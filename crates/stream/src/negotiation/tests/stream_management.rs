@@ -17,7 +17,7 @@ fn command(name: &str) -> String {
 }
 
 #[test]
-fn nothing_is_enabled_before_authentication_and_binding_s3() {
+fn stream_management_cannot_be_enabled_before_binding_s3() {
     for mut test in [TestStream::greeted(), TestStream::authenticated()] {
         for name in ["enable", "r", "a"] {
             assert_eq!(test.feed(&command(name)), OUT_OF_ORDER, "{name}");
@@ -27,7 +27,7 @@ fn nothing_is_enabled_before_authentication_and_binding_s3() {
 }
 
 #[test]
-fn stream_that_is_resumed_is_bound_and_what_follows_waits_s5() {
+fn resumed_stream_is_bound_and_then_processes_pipelined_stanzas_s5() {
     let mut test = TestStream::authenticated();
     assert_eq!(test.feed(&format!("{RESUME}<presence/>")), "[resume abc]");
     assert!(!test.stream.wants_input());
@@ -61,7 +61,7 @@ fn attempts_to_resume_count_as_attempts_to_bind_rfc6120_s7_7_3() {
 }
 
 #[test]
-fn elements_of_a_bound_client_go_to_its_session_in_order_with_stanzas() {
+fn nonzas_and_stanzas_reach_the_session_in_order() {
     let output = "<enable xmlns='urn:xmpp:sm:3'/><presence/><r xmlns='urn:xmpp:sm:3'/>\
         <a xmlns='urn:xmpp:sm:3' h='1'/><inactive xmlns='urn:xmpp:csi:0'/><message to='@'/>\
         <resume xmlns='urn:xmpp:sm:3'/>";
@@ -78,13 +78,16 @@ fn elements_that_clients_do_not_send_are_unsupported_rfc6120_s4_9_3_24() {
         assert_error(&test.feed(&command("enabled")), "unsupported-stanza-type");
     }
     let inactive = "<inactive xmlns='urn:xmpp:csi:0'/>";
-    assert_error(&TestStream::greeted().feed(inactive), "unsupported-stanza-type");
+    assert_error(
+        &TestStream::greeted().feed(inactive),
+        "unsupported-stanza-type",
+    );
     // It is offered after authentication, but has no effect yet (XEP-0352, "Discovering support").
     assert_eq!(TestStream::authenticated().feed(inactive), "");
 }
 
 #[test]
-fn late_answer_changes_nothing() {
+fn late_resumption_result_is_ignored() {
     let mut test = TestStream::authenticated();
     assert_eq!(test.handle(resumed()), "");
     test.feed(RESUME);

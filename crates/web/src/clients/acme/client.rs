@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_must_end_after_its_start_rfc9773_s4_2() {
+    fn renewal_window_must_end_after_its_start_rfc9773_s4_2() {
         let window = |start: &str, end: &str| {
             suggested_window(&json!({"suggestedWindow": {"start": start, "end": end}}))
         };

@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_authority_is_a_timeout() {
+    async fn unresponsive_acme_server_causes_a_timeout() {
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("https://{}/dir", silent.local_addr().unwrap());
         let error = transport().get(&url).await.unwrap_err().to_string();

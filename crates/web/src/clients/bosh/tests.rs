@@ -84,8 +84,7 @@ impl TestSession {
 fn payloads_are_passed_on_in_the_order_of_their_requests_s14_2() {
     let mut test = TestSession::start("");
     assert!(
-        test
-            .request(12, "", "<presence xmlns='jabber:client'/>")
+        test.request(12, "", "<presence xmlns='jabber:client'/>")
             .is_empty()
     );
     assert_eq!(
@@ -99,7 +98,7 @@ fn payloads_are_passed_on_in_the_order_of_their_requests_s14_2() {
 }
 
 #[test]
-fn a_request_waits_until_there_is_something_or_its_time_is_over_s8() {
+fn request_is_held_until_data_arrives_or_wait_expires_s8() {
     let mut test = TestSession::start("wait='20'");
     assert!(test.request(11, "", "").is_empty());
     assert!(test.advance(19 * SECOND).is_empty());
@@ -115,7 +114,7 @@ fn a_request_waits_until_there_is_something_or_its_time_is_over_s8() {
 }
 
 #[test]
-fn an_answer_that_was_lost_is_given_again_s14_3() {
+fn repeated_request_gets_the_same_response_s14_3() {
     let mut test = TestSession::start("");
     test.request(11, "", "");
     let answer = test.server_sends("<a/>");
@@ -130,14 +129,14 @@ fn an_answer_that_was_lost_is_given_again_s14_3() {
 }
 
 #[test]
-fn a_number_beyond_the_window_ends_the_session_s14_2() {
+fn rid_outside_the_window_ends_the_session_s14_2() {
     let mut test = TestSession::start("");
     let ended = test.request(14, "", "");
     assert!(ended[0].contains("condition='item-not-found'"), "{ended:?}");
 }
 
 #[test]
-fn a_client_that_polls_gets_what_has_come_meanwhile_s12() {
+fn polling_client_gets_buffered_elements_s12() {
     let now = Instant::now();
     let first = body("rid='10' to='a.example' hold='0'", "");
     let (session, begun) = Session::begin("s1", &first, now).unwrap();
@@ -152,7 +151,7 @@ fn a_client_that_polls_gets_what_has_come_meanwhile_s12() {
 }
 
 #[test]
-fn whoever_is_silent_for_too_long_is_gone_unless_he_has_said_so_s10() {
+fn session_ends_after_the_inactivity_or_pause_period_s10() {
     let mut test = TestSession::start("");
     assert!(test.advance(29 * SECOND).is_empty());
     assert_eq!(test.advance(SECOND), ["end"]);
@@ -166,7 +165,7 @@ fn whoever_is_silent_for_too_long_is_gone_unless_he_has_said_so_s10() {
 }
 
 #[test]
-fn a_client_ends_its_session_with_its_last_words_s13() {
+fn terminate_request_delivers_its_payload_and_ends_the_session_s13() {
     let mut test = TestSession::start("");
     let last = "<presence type='unavailable' xmlns='jabber:client'/>";
     assert_eq!(
@@ -180,10 +179,9 @@ fn a_client_ends_its_session_with_its_last_words_s13() {
 }
 
 #[test]
-fn the_error_of_a_stream_ends_the_session_xep_0206() {
+fn stream_error_ends_the_session_xep_0206() {
     let mut test = TestSession::start("");
-    test
-        .session
+    test.session
         .push_frame(OutputFrame::Element(b"<stream:error/>".to_vec()));
     test.session.push_frame(OutputFrame::End);
     assert!(test.flush().is_empty());
@@ -198,7 +196,7 @@ fn the_error_of_a_stream_ends_the_session_xep_0206() {
 }
 
 #[test]
-fn a_stream_is_restarted_without_what_comes_along_xep_0206() {
+fn restart_request_ignores_its_payload_xep_0206() {
     let mut test = TestSession::start("");
     let restart = "xmpp:restart='true' to='a.example' xmlns:xmpp='urn:xmpp:xbosh'";
     let output = test.request(11, restart, "<message/>");
@@ -208,7 +206,7 @@ fn a_stream_is_restarted_without_what_comes_along_xep_0206() {
 }
 
 #[test]
-fn nobody_else_continues_a_session_with_keys_s15_4() {
+fn wrong_key_in_the_key_sequence_ends_the_session_s15_4() {
     let hash = |key: &str| HEXLOWER.encode(&Sha1::digest(key.as_bytes()));
     let first = hash("seed");
     let [second, third] = [hash(&first), hash(&hash(&first))];
@@ -220,7 +218,7 @@ fn nobody_else_continues_a_session_with_keys_s15_4() {
 }
 
 #[test]
-fn a_first_request_without_a_number_is_none_s14_1() {
+fn session_request_without_a_rid_is_a_bad_request_s14_1() {
     let now = Instant::now();
     let begun = Session::begin("s1", &body("to='a.example'", ""), now);
     assert_eq!(begun.map(drop), Err(Condition::BadRequest));

@@ -7,9 +7,9 @@ use rookery_testkit::Client;
 use sha2::{Digest as _, Sha256};
 
 use super::{ActResult, check};
-use crate::servers::TestServers;
 use crate::row::ConnectionStage;
 use crate::scram::ScramAttempt;
+use crate::servers::TestServers;
 
 const USER: &str = "bound";
 const EXPORTER: &str = "p=tls-exporter,,";
@@ -36,7 +36,10 @@ async fn expect_outcome(client: &mut Client, attempt: &ScramAttempt, wanted: &st
 }
 
 /// Control case: valid exchanges succeed without channel binding and with each binding type.
-pub(super) async fn what_is_right_in_all_is_accepted(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn what_is_right_in_all_is_accepted(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = secured(servers, source).await?;
     expect_outcome(&mut client, &ScramAttempt::valid("n,,", &[]), "success").await?;
     let mut client = secured(servers, source).await?;
@@ -90,7 +93,12 @@ pub(super) async fn a_downgrade_is_refused_whatever_is_proved(
     source: IpAddr,
 ) -> ActResult {
     let mut client = secured(servers, source).await?;
-    expect_outcome(&mut client, &ScramAttempt::valid("y,,", &[]), "not-authorized").await?;
+    expect_outcome(
+        &mut client,
+        &ScramAttempt::valid("y,,", &[]),
+        "not-authorized",
+    )
+    .await?;
     let plus = ScramAttempt {
         mechanism: "SCRAM-SHA-256-PLUS",
         ..ScramAttempt::valid("y,,", &[])
@@ -99,7 +107,10 @@ pub(super) async fn a_downgrade_is_refused_whatever_is_proved(
 }
 
 /// The GS2 header must be the same in both client messages; otherwise one of them was modified.
-pub(super) async fn a_header_that_changed_is_refused(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn a_header_that_changed_is_refused(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = secured(servers, source).await?;
     let data = exporter(&client)?.to_vec();
     let attempts = [

@@ -8,10 +8,10 @@ use rookery_testkit::{Client, ClientError, Disk, Options, Received, Server, free
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{LONG_TIMEOUT, ActResult, bound, check, has_error, received};
-use crate::servers::{self, TestServers, Canary};
+use super::{ActResult, LONG_TIMEOUT, bound, check, has_error, received};
 use crate::component::{self, NAME};
 use crate::row::ConnectionStage;
+use crate::servers::{self, Canary, TestServers};
 
 /// How many messages a component sends without a pause.
 const FLOOD: usize = 8_000;
@@ -44,7 +44,8 @@ pub(super) async fn secrets_are_guessed_only_so_often(
     let mut refused = false;
     for _ in 0..3 * ATTEMPTS {
         // The kernel accepts the connection, and the server closes it without sending anything.
-        let mut guess = match component::negotiate(address, source, ConnectionStage::Greeted).await {
+        let mut guess = match component::negotiate(address, source, ConnectionStage::Greeted).await
+        {
             Ok(guess) => guess,
             Err(ClientError::Unexpected { received, .. }) if *received == Received::Closed => {
                 refused = true;

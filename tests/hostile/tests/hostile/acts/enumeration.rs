@@ -43,7 +43,10 @@ pub(super) async fn challenge(
 }
 
 /// SASL challenges and failures have the same shape for existing and unknown users.
-pub(super) async fn answers_do_not_tell_who_exists(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn answers_do_not_tell_who_exists(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     for mechanism in ["SCRAM-SHA-1", "SCRAM-SHA-256", "SCRAM-SHA-512"] {
         let mut shapes = Vec::new();
         for user in [KNOWN, UNKNOWN] {
@@ -76,7 +79,10 @@ pub(super) async fn answers_do_not_tell_who_exists(servers: &TestServers, source
 }
 
 /// The fake salt of an unknown user is stable, and differs between usernames.
-pub(super) async fn salts_of_unknown_names_stay(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn salts_of_unknown_names_stay(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let first = challenge(servers, source, UNKNOWN).await?;
     let again = challenge(servers, source, UNKNOWN).await?;
     let other = challenge(servers, source, "unknown2").await?;
@@ -86,7 +92,10 @@ pub(super) async fn salts_of_unknown_names_stay(servers: &TestServers, source: I
 
 /// Compares the minimum time of a failed login for an existing and an unknown user. A busy machine rarely
 /// reaches the minimum, so sampling continues until the two are close.
-pub(super) async fn time_does_not_tell_who_exists(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn time_does_not_tell_who_exists(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let IpAddr::V4(source) = source else {
         return Err("no IPv4 address".into());
     };

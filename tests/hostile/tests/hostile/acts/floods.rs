@@ -9,9 +9,9 @@ use rookery_testkit::{Client, Server};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout};
 
-use super::{LONG_TIMEOUT, ActResult, bound, check, has_error, received, read_to_close, tcp};
-use crate::servers::{self, TestServers, Canary};
+use super::{ActResult, LONG_TIMEOUT, bound, check, has_error, read_to_close, received, tcp};
 use crate::row::ConnectionStage;
+use crate::servers::{self, Canary, TestServers};
 
 /// These limits match the configuration of the `low_limits` and `short_timeouts` servers.
 const SESSIONS: usize = 5;
@@ -22,10 +22,19 @@ const UNAUTHENTICATED: usize = 20;
 /// Maximum message latency during a login storm.
 const MAX_LATENCY: Duration = Duration::from_secs(5);
 
-pub(super) async fn an_account_has_so_many_sessions(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn an_account_has_so_many_sessions(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut there = Vec::new();
     for number in 0..=SESSIONS {
-        let mut client = TestServers::negotiate(&servers.low_limits, source, "crowd", ConnectionStage::Reopened).await?;
+        let mut client = TestServers::negotiate(
+            &servers.low_limits,
+            source,
+            "crowd",
+            ConnectionStage::Reopened,
+        )
+        .await?;
         let bound = client.bind(&format!("r{number}")).await;
         check(
             bound.is_ok() == (number < SESSIONS),
@@ -91,7 +100,10 @@ pub(super) async fn requests_to_subscribe_are_kept_up_to_a_bound(
     }
 }
 
-pub(super) async fn messages_are_kept_up_to_a_bound(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn messages_are_kept_up_to_a_bound(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut writer = bound(&servers.low_limits, source, "writer").await?;
     for number in 0..OFFLINE_MESSAGES {
         writer
@@ -174,7 +186,10 @@ pub(super) async fn who_asks_and_never_reads_is_slowed_or_let_go(
 }
 
 /// The number of unauthenticated connections is limited for each address.
-pub(super) async fn an_address_has_so_many_strangers(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn an_address_has_so_many_strangers(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let address = servers.short_timeouts.c2s;
     let mut strangers = Vec::new();
     for _ in 0..UNAUTHENTICATED {
@@ -188,8 +203,13 @@ pub(super) async fn an_address_has_so_many_strangers(servers: &TestServers, sour
         refused += usize::from(start.elapsed() < Duration::from_secs(1));
     }
     check(refused > 0, "one more is not closed at once")?;
-    let mut other =
-        TestServers::negotiate(&servers.short_timeouts, servers::source(99, 2), "", ConnectionStage::Clear).await?;
+    let mut other = TestServers::negotiate(
+        &servers.short_timeouts,
+        servers::source(99, 2),
+        "",
+        ConnectionStage::Clear,
+    )
+    .await?;
     other.send("</stream:stream>").await?;
     received(&mut other).await?;
     Ok(())
@@ -226,7 +246,9 @@ pub(super) async fn a_storm_of_logins_leaves_others_in_peace(
 ) -> ActResult {
     let mut canary = Canary::log_in(&servers.server, "storm").await;
     let storm = join_all((0..30).map(|_| async {
-        let client = TestServers::negotiate(&servers.server, source, "storm", ConnectionStage::Reopened).await;
+        let client =
+            TestServers::negotiate(&servers.server, source, "storm", ConnectionStage::Reopened)
+                .await;
         client.map(drop)
     }));
     let talk = async {

@@ -8,8 +8,8 @@ use rookery_testkit::{Client, ClientError, Server};
 
 use super::enumeration::challenge;
 use super::{ActResult, check, received};
-use crate::servers::{self, TestServers};
 use crate::row::ConnectionStage;
+use crate::servers::{self, TestServers};
 
 pub(super) const SASL: &str = "urn:ietf:params:xml:ns:xmpp-sasl";
 pub(super) async fn secured(server: &Server, source: IpAddr) -> Result<Client, ClientError> {

@@ -4,13 +4,13 @@ mod binding;
 mod components;
 mod enumeration;
 mod floods;
-mod quotas;
 mod logins;
-mod timeouts;
-mod unanswered;
+mod quotas;
 mod rates;
 mod registration;
+mod timeouts;
 mod tls;
+mod unanswered;
 
 use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
@@ -24,8 +24,8 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use crate::servers::TestServers;
 use crate::row::ConnectionStage;
+use crate::servers::TestServers;
 
 /// The result of an act. The error describes the failed check.
 pub(crate) type ActResult = Result<(), Box<dyn Error>>;

@@ -83,7 +83,10 @@ pub(super) async fn a_vcard_has_so_many_bytes(servers: &TestServers, source: IpA
 }
 
 /// The number of private XML elements is limited. Replacing or deleting one still works at the limit.
-pub(super) async fn private_elements_have_a_number(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn private_elements_have_a_number(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = bound(&servers.low_limits, source, "elements").await?;
     for number in 0..ELEMENTS + 3 {
         let wanted = if number < ELEMENTS {
@@ -99,7 +102,10 @@ pub(super) async fn private_elements_have_a_number(servers: &TestServers, source
 }
 
 /// One quota covers all data of an account. A full account can still delete, and other accounts are unaffected.
-pub(super) async fn an_account_keeps_so_many_bytes(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn an_account_keeps_so_many_bytes(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = bound(&servers.low_limits, source, "hoarder").await?;
     let mut number = 0;
     loop {
@@ -144,7 +150,10 @@ pub(super) async fn an_element_is_told_once_however_often_asked(
     )
 }
 
-pub(super) async fn a_block_list_has_so_many_items(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn a_block_list_has_so_many_items(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = bound(&servers.low_limits, source, "blocker").await?;
     let block =
         |name: &str| format!("<block xmlns='urn:xmpp:blocking'><item jid='{name}'/></block>");

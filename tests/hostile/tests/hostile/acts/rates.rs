@@ -9,8 +9,8 @@ use rookery_testkit::{Client, ClientError, Received, Server};
 use tokio::time::{Instant, timeout};
 
 use super::logins::{begin, secured};
-use super::{LONG_TIMEOUT, ActResult, bound, check, received};
-use crate::servers::{self, TestServers, Canary};
+use super::{ActResult, LONG_TIMEOUT, bound, check, received};
+use crate::servers::{self, Canary, TestServers};
 
 const CONNECTIONS: usize = 5;
 const PER_MINUTE: usize = 20;
@@ -92,7 +92,10 @@ pub(super) async fn an_address_connects_so_often_in_a_minute(
 }
 
 /// At the limit of concurrent logins, the next login waits for a free slot and then succeeds.
-pub(super) async fn more_logins_wait_for_their_turn(_servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn more_logins_wait_for_their_turn(
+    _servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let limits = format!("[limits]\nlogins_in_progress = {LOGINS}\n");
     let server = TestServers::dedicated(&limits, &["friend", "patient"]).await?;
     let mut canary = Canary::log_in(&server, "friend").await;

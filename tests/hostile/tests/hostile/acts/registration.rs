@@ -75,7 +75,10 @@ pub(super) async fn an_address_makes_so_many_accounts(
 }
 
 /// Probing for existing usernames is rate-limited.
-pub(super) async fn names_are_tried_only_so_often(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn names_are_tried_only_so_often(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = secured(&servers.low_limits, source).await?;
     for _ in 0..ACCOUNTS * TRIES {
         let outcome = register(&mut client, "known").await?;

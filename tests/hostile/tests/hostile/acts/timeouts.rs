@@ -7,9 +7,9 @@ use rookery_testkit::{Client, Received};
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{LONG_TIMEOUT, ActResult, bound, check, received, read_to_close, tcp};
-use crate::servers::TestServers;
+use super::{ActResult, LONG_TIMEOUT, bound, check, read_to_close, received, tcp};
 use crate::row::ConnectionStage;
+use crate::servers::TestServers;
 
 /// How long a slow peer waits before its next byte.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -61,7 +61,10 @@ pub(super) async fn a_header_byte_by_byte_takes_no_longer_than_allowed(
     .await
 }
 
-pub(super) async fn white_space_does_not_buy_time(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn white_space_does_not_buy_time(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     drip(servers, source, b" ").await
 }
 
@@ -79,7 +82,13 @@ pub(super) async fn a_challenge_without_response_takes_no_longer_than_allowed(
     servers: &TestServers,
     source: IpAddr,
 ) -> ActResult {
-    let mut client = TestServers::negotiate(&servers.short_timeouts, source, "known", ConnectionStage::Secured).await?;
+    let mut client = TestServers::negotiate(
+        &servers.short_timeouts,
+        source,
+        "known",
+        ConnectionStage::Secured,
+    )
+    .await?;
     client
         .send("<auth xmlns='urn:ietf:params:xml:ns:xmpp-sasl' mechanism='PLAIN'/>")
         .await?;
@@ -89,13 +98,22 @@ pub(super) async fn a_challenge_without_response_takes_no_longer_than_allowed(
 
 /// An authenticated client that binds no resource times out.
 pub(super) async fn who_never_binds_is_let_go(servers: &TestServers, source: IpAddr) -> ActResult {
-    let mut client = TestServers::negotiate(&servers.short_timeouts, source, "known", ConnectionStage::Reopened).await?;
+    let mut client = TestServers::negotiate(
+        &servers.short_timeouts,
+        source,
+        "known",
+        ConnectionStage::Reopened,
+    )
+    .await?;
     received(&mut client).await?;
     Ok(())
 }
 
 /// RFC 6120 §4.4: after a stream error, the server closes the connection even if the client keeps its stream open.
-pub(super) async fn who_does_not_close_is_closed(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn who_does_not_close_is_closed(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     let mut client = bound(&servers.short_timeouts, source, "known").await?;
     client.send("<!-- -->").await?;
     let told = received(&mut client).await?;

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::timeout;
 
-use super::{LONG_TIMEOUT, ActResult, check, read_to_close, tcp};
+use super::{ActResult, LONG_TIMEOUT, check, read_to_close, tcp};
 use crate::servers::TestServers;
 
 const HANDSHAKE: u8 = 22;
@@ -79,7 +79,10 @@ async fn answer(
     Ok((record[0], record[6]))
 }
 
-pub(super) async fn old_versions_of_tls_are_refused(servers: &TestServers, source: IpAddr) -> ActResult {
+pub(super) async fn old_versions_of_tls_are_refused(
+    servers: &TestServers,
+    source: IpAddr,
+) -> ActResult {
     for version in [0x0300, 0x0301, 0x0302] {
         let answer = answer(servers, source, &hello(version, SAFE)).await?;
         check(

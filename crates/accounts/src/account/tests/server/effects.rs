@@ -150,11 +150,7 @@ impl TestServer {
                 is_broken,
             } = home.go_on(done, &cx);
             assert!(!is_broken);
-            assert_eq!(
-                messages,
-                count(&steps),
-                "message count changed: {steps:?}"
-            );
+            assert_eq!(messages, count(&steps), "message count changed: {steps:?}");
             for (mut step, cause) in steps {
                 let (home, _) = self.home(jid).unwrap();
                 home.hold(&mut turn, &mut step, &cause);

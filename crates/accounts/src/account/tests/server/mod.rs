@@ -1,7 +1,7 @@
 //! A synchronous test server without actors, sockets or a real clock.
 
-mod setup;
 mod effects;
+mod setup;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

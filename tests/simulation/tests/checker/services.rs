@@ -6,8 +6,8 @@ use rookery_stanza::{IqType, Jid, Kind, Stanza};
 
 use super::{Checker, REMOTE_STREAM, StreamId};
 use crate::hazard::Hazard;
-use crate::node::{COMPONENT, PUBSUB, ROOMS};
 use crate::inspect;
+use crate::node::{COMPONENT, PUBSUB, ROOMS};
 
 /// The stanzas sent to the services, and their outcomes.
 #[derive(Debug, Default)]
@@ -134,7 +134,11 @@ impl Checker {
     }
 
     /// Checks a stanza that a client reads from the pubsub service.
-    pub(crate) fn reads_from_pubsub(&mut self, stream: StreamId, stanza: &Stanza) -> Option<Hazard> {
+    pub(crate) fn reads_from_pubsub(
+        &mut self,
+        stream: StreamId,
+        stanza: &Stanza,
+    ) -> Option<Hazard> {
         let is_result = stanza.kind == Kind::Iq(IqType::Result);
         let is_troubled = self.has_failed || self.has_crashed;
         self.require(!stanza.is_error() || is_troubled, || {

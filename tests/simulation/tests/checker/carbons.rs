@@ -57,7 +57,11 @@ impl Checker {
     /// Stops expecting copies of unsettled messages after a home has moved. They are only in the archive.
     pub(super) fn excuse_copies_of(&mut self, account: &BareJid) {
         let messages = &self.messages;
-        let is_settled = |number: &u64| messages.get(number).is_some_and(super::TrackedMessage::is_settled);
+        let is_settled = |number: &u64| {
+            messages
+                .get(number)
+                .is_some_and(super::TrackedMessage::is_settled)
+        };
         self.copied
             .retain(|(of, number), _| of != account || is_settled(number));
     }
@@ -71,7 +75,10 @@ impl Checker {
 
     /// Checks a copy that a home delivers to a session.
     pub(super) fn copied(&mut self, account: &BareJid, number: u64, to: StreamId) {
-        let wants = self.sessions.get(&to).is_some_and(TrackedSession::wants_copies);
+        let wants = self
+            .sessions
+            .get(&to)
+            .is_some_and(TrackedSession::wants_copies);
         self.require(wants, || {
             format!("{to:?} gets a copy of message {number} without enabling carbons")
         });

@@ -17,12 +17,12 @@
 //! The checker sees only the server's ports: calls from sessions to homes, deliveries, and the answers of the log.
 //! It infers the state of a home from these: see [`sessions`].
 
-mod push;
 mod carbons;
 mod crashes;
 mod end;
 mod log;
 mod order;
+mod push;
 mod rooms;
 mod services;
 mod sessions;
@@ -397,7 +397,8 @@ impl Checker {
         // In a cluster, a client on another node may have confirmed it first.
         let has_moved = self.moved.contains_key(account);
         let is_its = self.is_addressee(account, row, to);
-        let may_be = self.is_clustered && (!is_delayed || has_moved || is_its) || self.has_member_crashed;
+        let may_be =
+            self.is_clustered && (!is_delayed || has_moved || is_its) || self.has_member_crashed;
         let is_confirmed = self.confirmed.contains(&key);
         self.require(!is_confirmed || may_be, || {
             format!("message {number} ({row}) is delivered again although it was confirmed")
@@ -406,9 +407,10 @@ impl Checker {
         let client_has = jid.is_some_and(|jid| self.client_has.contains(&(jid, row)));
         // Exception: the store failed to save a confirmation, and the home that knew of it has moved or restarted.
         let is_unpersisted = self.ever_unpersisted.contains(&key) && (has_moved || self.has_exited);
-        self.require(!client_has || self.has_member_crashed || is_unpersisted, || {
-            format!("{to:?} is handed message {number} ({row}), which its client has confirmed")
-        });
+        self.require(
+            !client_has || self.has_member_crashed || is_unpersisted,
+            || format!("{to:?} is handed message {number} ({row}), which its client has confirmed"),
+        );
         self.addressees.entry(key).or_insert_with(|| vec![to]);
     }
 

@@ -40,7 +40,11 @@ impl ReceiveRecord {
     /// Records that the client reads a row. Returns the newer row that has overtaken it, if any.
     fn overtaken_by(&mut self, row: RowId) -> Option<RowId> {
         let is_direct_only = self.direct_only.contains(&row);
-        let before = if is_direct_only { self.highest } else { self.taken };
+        let before = if is_direct_only {
+            self.highest
+        } else {
+            self.taken
+        };
         self.highest = self.highest.max(Some(row));
         if !is_direct_only && !self.perhaps_direct.contains(&row) {
             self.taken = self.taken.max(Some(row));

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Checker, TrackedMessage, StreamId};
+use super::{Checker, StreamId, TrackedMessage};
 use crate::disk::Disk;
 use crate::hazard::Hazard;
 

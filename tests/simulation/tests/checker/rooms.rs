@@ -135,7 +135,9 @@ impl Checker {
             if let Some((_, number)) = due.find(|(row, _)| !occupant.received.contains(row)) {
                 violations.push(format!("{stream:?} has missed said{number}"));
             }
-            let is_open = |it: &TrackedRoomMessage| it.room == *room && it.stream == *stream && !it.is_answered;
+            let is_open = |it: &TrackedRoomMessage| {
+                it.room == *room && it.stream == *stream && !it.is_answered
+            };
             if let Some((number, _)) = self.room_messages.iter().find(|(_, it)| is_open(it)) {
                 violations.push(format!("{stream:?} gets no answer to its said{number}"));
             }

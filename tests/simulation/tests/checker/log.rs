@@ -6,7 +6,7 @@ use rookery_stanza::{BareJid, RowId};
 use rookery_storage::message_log::NewRow;
 use tokio::time::Instant;
 
-use super::{Checker, TrackedMessage, StreamId};
+use super::{Checker, StreamId, TrackedMessage};
 use crate::hazard::Hazard;
 use crate::inspect;
 
@@ -150,7 +150,8 @@ impl Checker {
         self.has_hung = true;
         self.is_late(account);
         let messages = &self.messages;
-        let is_settled = |number: &u64| messages.get(number).is_some_and(TrackedMessage::is_settled);
+        let is_settled =
+            |number: &u64| messages.get(number).is_some_and(TrackedMessage::is_settled);
         (self.copied).retain(|(of, number), _| of != account || is_settled(number));
     }
 }

@@ -142,7 +142,8 @@ impl Checker {
     pub(crate) fn is_away(&mut self, (stream, node): (StreamId, usize), is_away: bool) {
         self.log_event(|| format!("   {stream:?} is away: {is_away}"));
         // Ignore late reports from the session's former node.
-        let is_there = |it: &&mut TrackedSession| it.is_in_transit || it.node.is_none_or(|it| it == node);
+        let is_there =
+            |it: &&mut TrackedSession| it.is_in_transit || it.node.is_none_or(|it| it == node);
         if let Some(session) = self.sessions.get_mut(&stream).filter(is_there) {
             session.is_away = is_away;
             session.has_arrived_at(node);
@@ -277,7 +278,10 @@ impl Checker {
         (sessions.count() as u64, away.count() as u64)
     }
 
-    pub(super) fn of(&self, account: &BareJid) -> impl Iterator<Item = (&StreamId, &TrackedSession)> {
+    pub(super) fn of(
+        &self,
+        account: &BareJid,
+    ) -> impl Iterator<Item = (&StreamId, &TrackedSession)> {
         let sessions = self.sessions.iter();
         sessions.filter(|(_, session)| session.jid.bare_str() == account.as_str())
     }
@@ -293,7 +297,9 @@ impl Checker {
             let resource = session.jid.resource().unwrap_or_default();
             routed.iter().any(|one| one == resource)
         };
-        let sessions = self.of(account).filter(|(_, session)| is_addressee(session));
+        let sessions = self
+            .of(account)
+            .filter(|(_, session)| is_addressee(session));
         Some(sessions.map(|(id, it)| (*id, it.is_bound)).collect())
     }
 
