@@ -2,7 +2,7 @@
 //!
 //! Environment variables follow the file as `NAME=value`, each preceded by a NUL.
 
-use rookery_server::config::{self, Config, Origin};
+use rookery_config::{self as config, Config, Origin};
 
 /// Checks one configuration file.
 pub fn check(bytes: &[u8]) {

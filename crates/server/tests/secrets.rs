@@ -276,6 +276,6 @@ async fn until_logged(server: &Server, words: &str, times: usize) {
 #[test]
 fn debug_output_of_the_configuration_hides_secrets() {
     let text = format!("[[component]]\nname = \"irc.localhost\"\nsecret = \"{SECRET}\"\n");
-    let config = rookery_server::config::parse("rookery.toml", &text, &[]).unwrap();
+    let config = rookery_config::parse("rookery.toml", &text, &[]).unwrap();
     assert_no_secret(&format!("{config:?}"), &text);
 }

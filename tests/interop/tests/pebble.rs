@@ -81,7 +81,7 @@ impl Pebble {
             data: Some(data.join("data")),
             environment: vec![("ROOKERY_LISTENER_HTTP_ADDRESS".to_owned(), http.to_string())],
             extra: format!(
-                "[log]\nlevel = \"info,rookery_server::run::acme=debug\"\n\
+                "[log]\nlevel = \"info,rookery_acme=debug\"\n\
                  [acme]\nenabled = true\nca = {ca:?}\ndirectory = \"{directory}\"\n\
                  contact = [\"mailto:nurse@verona.example\"]\n\
                  [[host]]\nname = \"localhost\"\n[[host]]\nname = \"müller.example\"\n"

@@ -28,13 +28,14 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rookery_delivery::HttpSessions;
 use rookery_files::Files;
+use rookery_acme::Challenges;
 use rookery_lifecycle::{AddressRange, ListenError, Settings, TaskScope};
 use rookery_tls::CertificateStore;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
 
-pub use acme::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
+
 pub use admission::WebLimits;
 use admission::{AddressPermit, Admission};
 use connection::Https;

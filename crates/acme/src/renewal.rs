@@ -1,0 +1,216 @@
+//! Orders, renews and stores ACME certificates. A new one is loaded like any changed certificate file.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_lifecycle::Clock;
+use rookery_telemetry::{CounterFamily, Registry, label};
+use rookery_tls::{CertificateError, CertificateStore, DevelopmentFiles};
+use tokio::time::sleep;
+
+use crate::schedule::{Schedule, Step};
+use crate::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
+
+/// The longest sleep, after which a changed configuration or clock is noticed.
+const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
+label! {
+    /// How an order ended.
+    enum OrderOutcome("outcome") {
+        /// The certificate was issued and stored.
+        Issued = "issued",
+        /// The authority refused or did not answer, or a file could not be written.
+        Failed = "failed",
+    }
+}
+
+/// The task that orders and renews the certificate.
+#[derive(Debug)]
+pub struct Renewal {
+    config: AcmeConfig,
+    directory: PathBuf,
+    /// The names that `schedule` is for.
+    names: Vec<String>,
+    schedule: Schedule,
+    challenges: Challenges,
+    certificates: Arc<CertificateStore>,
+    clock: Clock,
+    orders: CounterFamily<OrderOutcome>,
+}
+
+/// Where the certificate and its key are, in one file.
+pub fn certificate_path(directory: &Path) -> PathBuf {
+    directory.join("acme.pem")
+}
+
+/// Installs the development certificate as a placeholder until one is issued.
+pub fn install_placeholder(
+    directory: &Path,
+    made: &DevelopmentFiles,
+) -> Result<(), CertificateError> {
+    let path = certificate_path(directory);
+    if path.exists() {
+        return Ok(());
+    }
+    // The previous certificate's renewal time does not apply to the placeholder.
+    match std::fs::remove_file(renewal_path(directory)) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            let path = renewal_path(directory);
+            return Err(CertificateError::Unwritable {
+                path,
+                source: error,
+            });
+        }
+        _ => {}
+    }
+    let read = |path: &Path| std::fs::read(path);
+    let text = read(&made.key).and_then(|key| Ok([key, read(&made.certificate)?].concat()));
+    let written = text.and_then(|text| write_private(&path, &text));
+    written.map_err(|source| CertificateError::Unwritable { path, source })
+}
+
+// === impl Renewal ===
+
+impl Renewal {
+    /// A task that keeps its certificate and account key in `directory`. Registers its metric.
+    pub fn new(
+        config: AcmeConfig,
+        directory: PathBuf,
+        certificates: Arc<CertificateStore>,
+        clock: Clock,
+        registry: &Registry,
+    ) -> Self {
+        Self {
+            config,
+            directory,
+            names: Vec::new(),
+            schedule: Schedule::default(),
+            challenges: Challenges::default(),
+            certificates,
+            clock,
+            orders: registry.counters("acme_orders_total", "Certificate orders by ACME."),
+        }
+    }
+
+    /// The pending challenges, which the HTTP listener must answer.
+    pub fn challenges(&self) -> Challenges {
+        self.challenges.clone()
+    }
+
+    /// Keeps a certificate for the current `names` valid. Never returns.
+    pub async fn run(mut self, names: impl Fn() -> Vec<String>) -> ! {
+        loop {
+            self.step(names()).await;
+        }
+    }
+
+    async fn step(&mut self, names: Vec<String>) {
+        if names != self.names {
+            self.names = names;
+            self.schedule.set_due(self.stored_due_time());
+        }
+        match self.schedule.next(self.now()) {
+            _ if self.names.is_empty() => sleep(POLL_INTERVAL).await,
+            Step::Wait { seconds } => sleep(Duration::from_secs(seconds).min(POLL_INTERVAL)).await,
+            Step::FetchInfo => self.fetch_info().await,
+            Step::Order => self.renew().await,
+        }
+    }
+
+    async fn renew(&mut self) {
+        let (names, directory) = (self.names.join(","), self.config.directory.clone());
+        tracing::info!(names, directory, "ordering a certificate");
+        let (result, retry_after) = match self.client() {
+            Ok(client) => (self.order(&client).await, client.retry_after()),
+            Err(error) => (Err(error), None),
+        };
+        match result {
+            Ok(IssuedCertificate { lifetime, .. }) => {
+                self.certificates.reload();
+                self.schedule.issued(self.now(), lifetime.as_secs());
+                if let Err(error) = self.store_due_time() {
+                    tracing::error!(%error, "cannot save the renewal time; a restart will order again");
+                }
+                self.orders.of(OrderOutcome::Issued).increment();
+                let days = lifetime.as_secs() / 86_400;
+                tracing::info!(names, directory, days, "new certificate issued");
+            }
+            Err(error) => {
+                let retry_after = retry_after.map(|delay| delay.as_secs());
+                let retry_in_seconds = self.schedule.failed(self.now(), retry_after);
+                self.orders.of(OrderOutcome::Failed).increment();
+                tracing::error!(%error, names, directory, retry_in_seconds, "certificate order failed");
+            }
+        }
+    }
+
+    async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
+        // This finds an unwritable directory before an order uses up a rate limit. After a change of authority it also
+        // invalidates the old certificate's due time before the new account replaces the old one.
+        self.store_due_time()?;
+        let current = self.current();
+        let pem = client.order(&self.names, current.as_ref(), &self.challenges);
+        let pem = pem.await?;
+        let issued =
+            IssuedCertificate::read(pem.as_bytes()).ok_or(AcmeError::Invalid("certificate"))?;
+        let path = certificate_path(&self.directory);
+        write_private(&path, pem.as_bytes()).map_err(|error| AcmeError::File(path, error))?;
+        Ok(issued)
+    }
+
+    async fn fetch_info(&mut self) {
+        let window = match (self.client(), self.current()) {
+            (Ok(client), Some(current)) => client.renewal_window(&current).await,
+            (client, _) => client.map(|_| None),
+        };
+        let window = window.unwrap_or_else(|error| {
+            let directory = &self.config.directory;
+            tracing::warn!(%error, directory, "cannot fetch ACME renewal information");
+            None
+        });
+        tracing::debug!(?window, "ACME renewal information");
+        let random = getrandom::u64().unwrap_or_default();
+        self.schedule.informed(self.now(), window, random);
+    }
+
+    fn now(&self) -> u64 {
+        self.clock.unix_millis() / 1000
+    }
+
+    fn account_file(&self) -> PathBuf {
+        self.directory.join("acme-account.json")
+    }
+
+    fn client(&self) -> Result<AcmeClient, AcmeError> {
+        AcmeClient::new(&self.config, self.account_file(), self.clock.clone())
+    }
+
+    /// The stored certificate, if it is for these names and from this authority.
+    fn current(&self) -> Option<IssuedCertificate> {
+        let pem = std::fs::read(certificate_path(&self.directory)).ok()?;
+        IssuedCertificate::read(&pem).filter(|_| self.schedule.renew_at() > 0)
+    }
+
+    /// When the stored certificate is due; 0 if it is for other names or from another authority.
+    fn stored_due_time(&self) -> u64 {
+        let stored = std::fs::read_to_string(renewal_path(&self.directory)).unwrap_or_default();
+        let (seconds, names) = stored.split_once(' ').unwrap_or_default();
+        if names != self.names.join(",") || self.config.is_foreign_account(&self.account_file()) {
+            return 0;
+        }
+        seconds.parse().unwrap_or_default()
+    }
+
+    fn store_due_time(&self) -> Result<(), AcmeError> {
+        let path = renewal_path(&self.directory);
+        let note = format!("{} {}", self.schedule.renew_at(), self.names.join(","));
+        write_private(&path, note.as_bytes()).map_err(|error| AcmeError::File(path, error))
+    }
+}
+
+/// The file with the due time and the names of the certificate.
+fn renewal_path(directory: &Path) -> PathBuf {
+    directory.join("acme-renewal")
+}

@@ -1,0 +1,346 @@
+//! `rookery backup restore`: restores a backup into the store.
+//!
+//! The backup is verified first, so nothing is restored from a damaged one. A full restore into the embedded store
+//! writes to a staging directory and moves the files when complete, so no server starts with a partial restore.
+
+use std::ffi::OsString;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+use rookery_admin::Client;
+use rookery_backup::{Backup, RestoreScope, RestoreSummary, Summary, Target, restore};
+use rookery_files::Files;
+use rookery_stanza::BareJid;
+use rookery_storage::backup::{CopyFiles, ExportAccounts};
+use rookery_storage_embedded::{
+    Durability, EmbeddedFiles, FilesError, LockError, OpenError, StoreLock,
+};
+use rookery_telemetry::Registry;
+use tokio::runtime::Runtime;
+
+use super::progress::Progress;
+use super::{counts, failed, verify};
+use crate::exit::Failure;
+use crate::output;
+use rookery_config::{self as config, Config, StoreKind};
+use rookery_node::{Adapter, DataDirectory, StartError, Stores};
+
+/// The staging directory, inside `data_dir`.
+const STAGING_DIRECTORY: &str = "restoring";
+
+/// Why a full restore is refused, and the alternative that keeps the store.
+const STORE_NOT_EMPTY: &str = "the store has accounts, and a full restore needs an empty one";
+const PARTIAL_RESTORE_HINT: &str =
+    "to restore missing accounts, name an account (--account) or a host (--host)";
+
+/// A restore operation.
+#[derive(Debug)]
+pub(super) struct Restore<'a> {
+    file: &'a Path,
+    config: &'a Config,
+    only: RestoreScope,
+    /// Whether the backup includes uploaded files.
+    has_uploads: bool,
+}
+
+// === impl Restore ===
+
+impl<'a> Restore<'a> {
+    pub(super) fn new(
+        file: &'a Path,
+        config: &'a Config,
+        account: Option<String>,
+        host: Option<String>,
+    ) -> Result<Self, Failure> {
+        let address = |text: String| {
+            let parsed = BareJid::parse(&text);
+            parsed.map_err(|error| Failure::Usage(format!("{text} is not an address: {error}")))
+        };
+        let only = match (account, host) {
+            (Some(account), _) => RestoreScope::Account(address(account)?),
+            (None, Some(host)) => RestoreScope::Host(address(host)?.domain().to_owned()),
+            (None, None) => RestoreScope::All,
+        };
+        Ok(Self {
+            file,
+            config,
+            only,
+            has_uploads: false,
+        })
+    }
+
+    pub(super) fn execute(mut self) -> Result<(), Failure> {
+        // A partial restore only creates missing accounts, and Redis can be shared with a running server.
+        let may_run = self.config.store.kind == StoreKind::Redis && self.only != RestoreScope::All;
+        if !may_run && Client::connect(&self.config.admin_socket())?.is_some() {
+            let what = "a server runs with this configuration: stop it first";
+            return Err(Failure::Refused(what.to_owned()));
+        }
+        self.has_uploads = verify(self.file)?.total().files > 0;
+        let runtime = rookery_node::control_runtime(self.config)?;
+        let directory = DataDirectory::prepare(&self.config.data_dir)?;
+        let store = &self.config.store;
+        let restored = if store.kind == StoreKind::Embedded && self.only == RestoreScope::All {
+            self.replace_files(&runtime, &directory)?
+        } else {
+            let restored = self.put_into(&runtime, store, &directory);
+            restored.map_err(|failure| {
+                let rest = "the accounts restored so far are complete; `--host` restores the rest of a host";
+                with(failure, rest)
+            })?
+        };
+        self.report(&restored)
+    }
+
+    fn report(&self, restored: &RestoreSummary) -> Result<(), Failure> {
+        let RestoreSummary {
+            accounts,
+            messages,
+            files,
+            skipped_files,
+            existing,
+        } = restored;
+        if *accounts > 0 || self.only == RestoreScope::All {
+            let counts = counts(*accounts, *messages, *files);
+            output::print(&format!("restored: {counts}\n"))?;
+        }
+        if *skipped_files > 0 {
+            return Err(Failure::Partly(format!(
+                "{skipped_files} uploads were left out: this server stores none, or its secret differs from the \
+                 backup's, so their links would not work"
+            )));
+        }
+        match (accounts, existing) {
+            (0, 0) if self.only != RestoreScope::All => {
+                Err(Failure::Refused("the backup has no such account".to_owned()))
+            }
+            (_, 0) => Ok(()),
+            (0, _) => Err(Failure::Refused(
+                "existing accounts are not overwritten: remove the account with `rookery user delete`, then restore it".to_owned(),
+            )),
+            _ => Err(Failure::Partly(format!("existing accounts skipped: {existing}"))),
+        }
+    }
+
+    /// Restores accounts into an existing store.
+    fn put_into(
+        &self,
+        runtime: &Runtime,
+        store: &config::Store,
+        directory: &DataDirectory,
+    ) -> Result<RestoreSummary, Failure> {
+        runtime.block_on(async {
+            let registry = Registry::new();
+            let opened = Stores::open(store, directory, runtime.handle(), &registry);
+            let stores = Box::pin(opened).await?;
+            let restored = self.put(&stores, directory).await;
+            stores.close().await;
+            restored
+        })
+    }
+
+    async fn put(
+        &self,
+        stores: &Stores,
+        directory: &DataDirectory,
+    ) -> Result<RestoreSummary, Failure> {
+        let target = match stores.adapter() {
+            Adapter::Embedded(store, log) => Target {
+                accounts: &**store,
+                logs: &**log,
+                put_accounts: &**store,
+                put_logs: &**log,
+                files: None,
+            },
+            Adapter::Redis(redis) => {
+                let hosts = redis.hosts().await;
+                let hosts = hosts.map_err(|error| Failure::Failed(error.to_string()))?;
+                if self.only == RestoreScope::All && !hosts.is_empty() {
+                    let anew = "to start afresh, set another store.redis.prefix";
+                    return Err(Failure::Refused(format!(
+                        "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
+                    )));
+                }
+                Target {
+                    accounts: &**redis,
+                    logs: &**redis,
+                    put_accounts: &**redis,
+                    put_logs: &**redis,
+                    files: None,
+                }
+            }
+        };
+        let file = File::open(self.file);
+        let file = file.map_err(|error| Failure::Unreadable(self.name(), error))?;
+        let backup = Backup::open(file).map_err(failed)?;
+        let secret = <[u8; 32]>::try_from(backup.heading().secret.as_slice());
+        let secret = secret.map_err(|_| Failure::Refused("the backup has no secret".to_owned()))?;
+        let uploads = self.open_uploads(&secret)?;
+        let files = uploads.as_ref().map(|files| -> &dyn CopyFiles { files });
+        let target = Target { files, ..target };
+        let mut progress = Progress::new();
+        let update = |summary: &Summary| progress.update(summary);
+        let restored = restore(backup, target, &self.only, update).await;
+        let restored = restored.map_err(failed)?;
+        if self.only == RestoreScope::All {
+            directory.adopt(&secret)?;
+        } else if restored.accounts > 0 && directory.secret()? != secret {
+            output::complain(
+                "this server's secret differs from the backup's: clients must log in with their passwords once",
+            );
+        }
+        Ok(restored)
+    }
+
+    /// Opens the upload store. Upload links depend on the secret, so the server must end up with the backup's secret.
+    fn open_uploads(&self, secret: &[u8; 32]) -> Result<Option<Files>, Failure> {
+        let directory = DataDirectory::prepare(&self.config.data_dir)?;
+        if !self.has_uploads || (self.only != RestoreScope::All && directory.secret()? != *secret) {
+            return Ok(None);
+        }
+        Ok(rookery_node::open_files_with_secret(
+            self.config,
+            &directory,
+            secret,
+            &Registry::new(),
+        )?)
+    }
+
+    fn name(&self) -> String {
+        self.file.display().to_string()
+    }
+
+    /// Restores into new files, which then replace the empty store.
+    fn replace_files(
+        &self,
+        runtime: &Runtime,
+        directory: &DataDirectory,
+    ) -> Result<RestoreSummary, Failure> {
+        let data = &self.config.data_dir;
+        let _node = lock(&data.join("node"))?;
+        let _store = lock(&directory.store())?;
+        refuse_accounts(runtime, data, directory)?;
+        let staging = data.join(STAGING_DIRECTORY);
+        remove(&staging)?;
+        let restored = self.fill(runtime, &staging).and_then(|restored| {
+            let moved = move_files(&staging, data, &directory.store());
+            moved.map_err(|error| unusable(data, error))?;
+            Ok(restored)
+        });
+        remove(&staging)?;
+        restored.map_err(|failure| with(failure, "nothing was restored"))
+    }
+
+    fn fill(&self, runtime: &Runtime, staging: &Path) -> Result<RestoreSummary, Failure> {
+        let mut store = self.config.store.clone();
+        // All of it is synced once, at the end.
+        store.embedded.durability = Durability::Unsynced;
+        store.log.durability = Durability::Unsynced;
+        let restored = self.put_into(runtime, &store, &DataDirectory::prepare(staging)?)?;
+        sync(staging).map_err(|error| unusable(staging, error))?;
+        Ok(restored)
+    }
+}
+
+/// Appends to a failure a note on the state that it leaves behind.
+fn with(failure: Failure, rest: &str) -> Failure {
+    match failure {
+        Failure::Failed(text) => Failure::Failed(format!("{text}; {rest}")),
+        other => other,
+    }
+}
+
+fn lock(path: &Path) -> Result<StoreLock, Failure> {
+    StoreLock::take(path).map_err(|error| match error {
+        LockError::Held(process) => {
+            let path = path.to_owned();
+            StartError::from(OpenError::InUse { path, process }).into()
+        }
+        LockError::File(error) => unusable(path, error),
+    })
+}
+
+fn unusable(path: &Path, error: io::Error) -> Failure {
+    let path = path.to_owned();
+    StartError::File {
+        path,
+        source: error,
+    }
+    .into()
+}
+
+/// Fails if the existing store has accounts or cannot be read.
+fn refuse_accounts(
+    runtime: &Runtime,
+    data: &Path,
+    directory: &DataDirectory,
+) -> Result<(), Failure> {
+    let anew = format!("to start afresh, move {} away", data.display());
+    let unknown = |error: String| Failure::Refused(format!("{error}; {anew}"));
+    let files = match EmbeddedFiles::open(&directory.store(), &directory.messages()?) {
+        Ok(files) => files,
+        Err(FilesError::Missing(_)) => return Ok(()),
+        Err(error) => return Err(unknown(error.to_string())),
+    };
+    let hosts = runtime.block_on(files.hosts());
+    if hosts
+        .map_err(|error| unknown(error.to_string()))?
+        .is_empty()
+    {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!(
+        "{STORE_NOT_EMPTY}: {anew}; {PARTIAL_RESTORE_HINT}"
+    )))
+}
+
+fn remove(path: &Path) -> Result<(), Failure> {
+    remove_any(path).map_err(|error| unusable(path, error))
+}
+
+/// Removes a file or a folder, if it is there.
+fn remove_any(path: &Path) -> io::Result<()> {
+    let removed = if path.is_dir() {
+        fs::remove_dir_all(path)
+    } else {
+        fs::remove_file(path)
+    };
+    match removed {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Syncs all files and directories below `folder`.
+fn sync(folder: &Path) -> io::Result<()> {
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            sync(&path)?;
+        } else {
+            File::open(path)?.sync_all()?;
+        }
+    }
+    File::open(folder)?.sync_all()
+}
+
+/// Moves the staged files over an empty store. The database moves last, so an interruption leaves no store.
+fn move_files(from: &Path, to: &Path, store: &Path) -> io::Result<()> {
+    for ending in ["", "-wal", "-shm"] {
+        let mut earlier = store.as_os_str().to_owned();
+        earlier.push(ending);
+        remove_any(earlier.as_ref())?;
+    }
+    let mut names = Vec::new();
+    for entry in fs::read_dir(from)? {
+        names.push(entry?.file_name());
+    }
+    names.sort_by_key(|name| store.file_name() == Some(name));
+    let is_lock = |name: &OsString| Path::new(name).extension() == Some("lock".as_ref());
+    for name in names.iter().filter(|name| !is_lock(name)) {
+        remove_any(&to.join(name))?;
+        fs::rename(from.join(name), to.join(name))?;
+    }
+    File::open(to)?.sync_all()
+}

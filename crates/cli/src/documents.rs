@@ -1,0 +1,200 @@
+//! Generated documentation: metrics, supported standards and commands.
+
+use std::fmt::Write;
+use std::sync::Arc;
+
+use clap_complete::Shell;
+use rookery_auth::{Accounts, Authenticator, Services};
+use rookery_extension::{Features, Hosts};
+use rookery_features::support;
+use rookery_lifecycle::{Clock, Settings, TaskScope};
+use rookery_storage::memory::MemoryStore;
+use rookery_storage::message_log::MemoryLog;
+use rookery_telemetry::{Description, Kind, Registry};
+use rookery_web::{SERIES, process};
+use serde_json::{Value, json};
+
+use crate::exit::Failure;
+use rookery_config::Config;
+use rookery_node::{StartError};
+
+const METRICS_HEAD: &str = "\
+# Metrics
+
+This page is printed by `rookery metrics reference`; do not edit it. `rookery metrics list --format json` prints
+the same as JSON. The metrics are read from `/metrics` of `[listener.ops]`, in the text format of Prometheus.
+Every series exists, at zero, from the start; no label holds an address of a client, a name of an account or anything else
+that comes from outside. A label without values here has those of the build or the configuration: at most 32 hosts, or
+other nodes by their addresses, and `other`.
+
+Metrics that begin with `rookery_raft_`, `rookery_cluster_`, `rookery_routing_` or `rookery_rebalance_` are exported by the nodes of a
+[cluster](cluster.md);
+`rookery_store_reconnects_total` and `rookery_store_degraded_writes_total` by those that keep their data in [Redis](redis.md), and most
+`rookery_message_log_` metrics by the others.
+
+| metric | type | labels | description |
+|---|---|---|---|
+";
+
+/// The description of one metric.
+pub(crate) struct MetricInfo {
+    pub(crate) name: String,
+    pub(crate) kind: &'static str,
+    pub(crate) labels: Vec<(&'static str, Vec<&'static str>)>,
+    pub(crate) help: &'static str,
+}
+
+/// The metrics as a document.
+pub(crate) fn metrics_reference() -> Result<String, Failure> {
+    let mut text = METRICS_HEAD.to_owned();
+    for MetricInfo {
+        name,
+        kind,
+        labels,
+        help,
+    } in rows()?
+    {
+        let labels: Vec<String> = labels.iter().map(label_text).collect();
+        let line = writeln!(
+            text,
+            "| `{name}` | {kind} | {} | {help} |",
+            labels.join("; ")
+        );
+        line.unwrap_or_default();
+    }
+    Ok(text)
+}
+
+/// The metrics, one per line.
+pub(crate) fn metrics_text() -> Result<String, Failure> {
+    let mut text = String::new();
+    for MetricInfo {
+        name,
+        kind,
+        labels,
+        help,
+    } in rows()?
+    {
+        let labels: Vec<&str> = labels.iter().map(|(label, _)| *label).collect();
+        let line = writeln!(text, "{name} {kind} [{}] {help}", labels.join(","));
+        line.unwrap_or_default();
+    }
+    Ok(text)
+}
+
+/// The metrics as JSON.
+pub(crate) fn metrics_json() -> Result<String, Failure> {
+    let rows = rows()?.into_iter().map(
+        |MetricInfo {
+             name,
+             kind,
+             labels,
+             help,
+         }| {
+            let labels = labels
+                .into_iter()
+                .map(|(label, values)| (label.to_owned(), json!(values)));
+            let labels = Value::Object(labels.collect());
+            json!({ "name": name, "type": kind, "labels": labels, "help": help })
+        },
+    );
+    Ok(format!("{:#}\n", Value::Array(rows.collect())))
+}
+
+/// The shell completion script.
+pub(crate) fn completions(shell: Shell, mut command: clap::Command) -> String {
+    let mut text = Vec::new();
+    clap_complete::generate(shell, &mut command, "rookery", &mut text);
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+/// The manual page.
+pub(crate) fn man(command: clap::Command) -> Result<String, Failure> {
+    let mut text = Vec::new();
+    let written = clap_mangen::Man::new(command).render(&mut text);
+    written.map_err(StartError::Output)?;
+    Ok(String::from_utf8_lossy(&text).into_owned())
+}
+
+/// The table of supported standards.
+pub(crate) fn support() -> Result<String, Failure> {
+    Ok(support::support_table(features()?.specs()))
+}
+
+/// The DOAP file.
+pub(crate) fn doap() -> Result<String, Failure> {
+    Ok(support::doap(features()?.specs()))
+}
+
+/// The OpenAPI document of the administration API.
+pub(crate) fn openapi() -> String {
+    format!("{:#}\n", rookery_admin::openapi::document())
+}
+
+fn features() -> Result<Features, StartError> {
+    // Nothing runs on this runtime: the features are only built to list their specifications.
+    let runtime = tokio::runtime::Builder::new_current_thread().build();
+    let runtime = runtime.map_err(StartError::Threads)?;
+    let (config, clock, metrics) = (Config::default(), Clock::system(), Registry::new());
+    let store = Arc::new(MemoryStore::new());
+    let services = Services {
+        store: store.clone(),
+        scope: TaskScope::new("documents", runtime.handle().clone(), 1),
+        clock: clock.clone(),
+        registry: metrics.clone(),
+        secret: [0; 32],
+    };
+    let authenticator = Authenticator::new(&config.auth, [], services);
+    let hashing = authenticator.hashing().clone();
+    let parts = rookery_features::FeatureContext {
+        clock,
+        accounts: Accounts::new(&config.auth, [], store.clone(), hashing)
+            .with_clients(authenticator.clients().clone()),
+        store,
+        log: Arc::new(MemoryLog::new()),
+        archive: Settings::new(config.archive),
+        files: None,
+        hosts: Hosts::default(),
+        metrics,
+    };
+    rookery_node::features(&Settings::new(config.features), &parts)
+}
+
+/// All metrics, in the order of their names.
+pub(crate) fn rows() -> Result<Vec<MetricInfo>, Failure> {
+    let described = |Description {
+                         name,
+                         kind,
+                         labels,
+                         help,
+                     }| MetricInfo {
+        name,
+        kind: match kind {
+            Kind::Counter => "counter",
+            Kind::Gauge => "gauge",
+            Kind::Histogram => "histogram",
+        },
+        labels,
+        help,
+    };
+    let of_process = process::METRICS
+        .iter()
+        .chain([&SERIES])
+        .map(|metric| MetricInfo {
+            name: metric.name.to_owned(),
+            kind: metric.kind,
+            labels: Vec::new(),
+            help: metric.help,
+        });
+    let mut rows: Vec<MetricInfo> = rookery_node::metrics()?.into_iter().map(described).collect();
+    rows.extend(of_process);
+    rows.sort_by(|a, b| a.name.cmp(&b.name));
+    Ok(rows)
+}
+
+fn label_text((label, values): &(&'static str, Vec<&'static str>)) -> String {
+    if values.is_empty() {
+        return format!("`{label}`");
+    }
+    format!("`{label}`: {}", values.join(", "))
+}

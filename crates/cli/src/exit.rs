@@ -1,0 +1,113 @@
+//! Exit codes and error messages of commands.
+
+use std::io;
+use std::process::ExitCode;
+
+use rookery_admin::ClientError;
+
+use rookery_config::Problems;
+use rookery_node::StartError;
+
+/// The exit codes. Scripts rely on them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Exit {
+    /// Done.
+    Done = 0,
+    /// Failed; a retry may succeed.
+    Failed = 1,
+    /// The command line or the configuration is wrong.
+    Usage = 2,
+    /// Refused; a retry will not help.
+    Refused = 3,
+    /// The running server does not answer.
+    Silent = 4,
+    /// Partly done.
+    Partly = 5,
+}
+
+/// Why a command failed.
+#[derive(Debug, thiserror::Error)]
+pub enum Failure {
+    /// The configuration is wrong.
+    #[error(transparent)]
+    Config(#[from] Problems),
+    /// The server did not start, or the store was not opened.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// The running server was not reached.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    /// The command line contradicts itself.
+    #[error("{0}")]
+    Usage(String),
+    /// Refused, by the server or by the rules for accounts.
+    #[error("{0}")]
+    Refused(String),
+    /// Refused, with an explanation of several lines.
+    #[error("{}", .0.join("\n"))]
+    RefusedWithDetails(Vec<String>),
+    /// The operation failed; a retry may succeed.
+    #[error("{0}")]
+    Failed(String),
+    /// The command needs a running server, and there is none.
+    #[error("{0}")]
+    Absent(String),
+    /// Only some of the items were processed.
+    #[error("{0}")]
+    Partly(String),
+    /// A file could not be read.
+    #[error("cannot read {0}: {1}")]
+    Unreadable(String, io::Error),
+    /// The output could not be written.
+    #[error("cannot write the output: {0}")]
+    Output(io::Error),
+    /// No password was given.
+    #[error("{0}")]
+    Password(String),
+}
+
+// === impl ExitCode ===
+
+impl From<Exit> for ExitCode {
+    fn from(exit: Exit) -> Self {
+        Self::from(match exit {
+            Exit::Done => 0_u8,
+            Exit::Failed => 1,
+            Exit::Usage => 2,
+            Exit::Refused => 3,
+            Exit::Silent => 4,
+            Exit::Partly => 5,
+        })
+    }
+}
+
+// === impl Failure ===
+
+impl Failure {
+    /// The lines of the error message. A line break in any other failure is data, possibly from a remote server.
+    pub(crate) fn lines(&self) -> Vec<String> {
+        match self {
+            Self::Config(_) | Self::Start(_) => {
+                self.to_string().lines().map(str::to_owned).collect()
+            }
+            Self::RefusedWithDetails(lines) => lines.clone(),
+            _ => vec![self.to_string()],
+        }
+    }
+
+    /// The exit code.
+    pub fn exit(&self) -> Exit {
+        match self {
+            Self::Config(_) | Self::Password(_) | Self::Usage(_) => Exit::Usage,
+            Self::Start(error) if error.is_configuration() => Exit::Usage,
+            Self::Client(ClientError::Silent(_)) | Self::Absent(_) => Exit::Silent,
+            Self::Refused(_) | Self::RefusedWithDetails(_) => Exit::Refused,
+            Self::Partly(_) => Exit::Partly,
+            Self::Start(_)
+            | Self::Client(_)
+            | Self::Failed(_)
+            | Self::Unreadable(..)
+            | Self::Output(_) => Exit::Failed,
+        }
+    }
+}

@@ -1,0 +1,266 @@
+//! Parses an account list line by line. An ambiguous line is rejected, never guessed: only its owner would notice
+//! a wrong password.
+
+use csv::{ReaderBuilder, StringRecord};
+
+use super::table::{self, Table};
+use super::{Blanks, Format};
+
+/// The supported separators. No domain contains these characters (RFC 7622 §3.2).
+pub(super) const SEPARATORS: [char; 4] = [',', ';', '\t', '|'];
+
+/// Options for parsing a list.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ParseOptions {
+    /// The value of `--format`.
+    pub(super) format: Option<Format>,
+    /// The value of `--blanks`.
+    pub(super) blanks: Option<Blanks>,
+    /// The default host for entries without one, if only one host is served.
+    pub(super) only_host: Option<String>,
+}
+
+/// An account as written in the file.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Account {
+    pub(super) jid: String,
+    pub(super) password: String,
+}
+
+/// The number and parse result of a line that is not a comment.
+pub(super) type Line = (usize, Result<Account, LineError>);
+
+/// Why a line is rejected. No message quotes the line, since any part of it may be a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum LineError {
+    #[error("there is no password after the address")]
+    NoPassword,
+    #[error(
+        "the password is in quotes: use --format table if they are not part of it, --format lines if they are"
+    )]
+    InQuotes,
+    #[error(
+        "a separator is surrounded by blanks: write only one of them between address and password"
+    )]
+    BetweenBlanks,
+    #[error(
+        "there are blanks around the password: use --blanks drop if they are not part of it, --blanks keep if they are"
+    )]
+    Blanks,
+    #[error(
+        "there are {0} fields, not {1}: put a password that has the separator in it in quotes, and name all \
+         columns in a first line such as jid,password"
+    )]
+    Fields(usize, usize),
+    #[error("quotes must enclose a whole field, and be doubled within it")]
+    Quotes,
+    #[error(
+        "quotes must enclose a whole field, and be doubled within it; the next {0} lines were read as part of it"
+    )]
+    OpenQuotes(usize),
+    #[error("the password spans several lines")]
+    LineEnd,
+    #[error(
+        "a spreadsheet or database has written something else in place of the password; if this is the password, use \
+         `rookery user add`"
+    )]
+    NotTyped,
+    #[error(
+        "this may be a row or a comment: put the addresses in the first column, or remove the line"
+    )]
+    CommentOrRow,
+    #[error("this line is above the header: if it is an account, move it below")]
+    AboveHeader,
+}
+
+/// Reads a list: a table if it has a header, else each line by itself.
+pub(super) fn read(text: &str, options: &ParseOptions) -> Vec<Line> {
+    if options.format != Some(Format::Lines)
+        && let Some(table) = Table::find(text)
+    {
+        return table.read(text, options);
+    }
+    let lines = text.lines().enumerate();
+    let lines = lines.filter(|(_, line)| !is_empty(line));
+    lines
+        .map(|(index, line)| (index + 1, read_line(line.trim(), options)))
+        .collect()
+}
+
+/// Whether a line is blank, a comment, or Excel's `sep=` directive.
+pub(super) fn is_empty(line: &str) -> bool {
+    let line = line.trim();
+    line.is_empty() || line.starts_with('#') || line.trim_matches('"').starts_with("sep=")
+}
+
+fn read_line(line: &str, options: &ParseOptions) -> Result<Account, LineError> {
+    let separator = separator(line).ok_or(LineError::NoPassword)?;
+    if options.format == Some(Format::Lines)
+        || options.format.is_none() && separator.is_whitespace()
+    {
+        return parse_plain_line(line, options.format.is_some());
+    }
+    let mut reader = ReaderBuilder::new()
+        .has_headers(false)
+        .delimiter(u8::try_from(separator).unwrap_or(b','))
+        .from_reader(line.as_bytes());
+    let mut row = StringRecord::new();
+    if !table::is_well_quoted(line, separator) || !reader.read_record(&mut row).unwrap_or_default()
+    {
+        return Err(LineError::Quotes);
+    }
+    match (row.get(0), row.get(1), row.len()) {
+        (Some(jid), Some(password), 2) => Ok(Account {
+            jid: jid.trim().to_owned(),
+            password: table::password(password, options.blanks)?,
+        }),
+        (_, _, count) => Err(LineError::Fields(count, 2)),
+    }
+}
+
+/// Parses the `lines` format: an address, whitespace, and a password that may contain spaces.
+fn parse_plain_line(line: &str, is_certain: bool) -> Result<Account, LineError> {
+    let (jid, password) = line
+        .split_once(char::is_whitespace)
+        .ok_or(LineError::NoPassword)?;
+    let password = password.trim_start();
+    if !is_certain {
+        if password.len() > 1 && password.starts_with('"') && password.ends_with('"') {
+            return Err(LineError::InQuotes);
+        }
+        let behind = password.strip_prefix(SEPARATORS);
+        if behind.is_some_and(|rest| rest.starts_with(char::is_whitespace)) {
+            return Err(LineError::BetweenBlanks);
+        }
+    }
+    Ok(Account {
+        jid: jid.to_owned(),
+        password: password.to_owned(),
+    })
+}
+
+/// The character after the line's leading address, which may be quoted.
+fn separator(line: &str) -> Option<char> {
+    let (_, domain) = line.split_once('@')?;
+    let is_end = |c: char| c.is_whitespace() || c == '"' || SEPARATORS.contains(&c);
+    let rest = domain.get(domain.find(is_end)?..)?;
+    rest.strip_prefix('"').unwrap_or(rest).chars().next()
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use super::*;
+
+    /// A line, and the address and password that it has.
+    pub(in crate::import) type ParsedLine = (usize, Result<(String, String), LineError>);
+
+    pub(in crate::import) fn said(text: &str, options: &ParseOptions) -> Vec<ParsedLine> {
+        let pair = |account: Account| (account.jid, account.password);
+        let lines = read(text, options).into_iter();
+        lines.map(|(line, it)| (line, it.map(pair))).collect()
+    }
+
+    #[track_caller]
+    fn assert_password(line: &str, password: Result<&str, LineError>) {
+        let found = said(line, &ParseOptions::default());
+        let expected = password.map(|it| ("a@example.org".to_owned(), it.to_owned()));
+        assert_eq!(found, [(1, expected)], "{line}");
+    }
+
+    #[test]
+    fn a_line_is_an_address_blanks_and_a_password_that_may_hold_anything() {
+        for (line, password) in [
+            ("a@example.org secret", "secret"),
+            ("  a@example.org \t correct horse ", "correct horse"),
+            ("a@example.org a,b;c|d", "a,b;c|d"),
+            ("a@example.org ,;|", ",;|"),
+            ("a@example.org say \"hi\"", "say \"hi\""),
+            ("a@example.org \"", "\""),
+            ("a@example.org #1", "#1"),
+            (
+                "a@example.org SCRAM-SHA-1$1:a$b:c SCRAM-SHA-256$1:a$b:c",
+                "SCRAM-SHA-1$1:a$b:c SCRAM-SHA-256$1:a$b:c",
+            ),
+        ] {
+            assert_password(line, Ok(password));
+        }
+    }
+
+    #[test]
+    fn comments_and_empty_lines_say_nothing_and_half_lines_are_faults() {
+        assert_eq!(
+            said(
+                "# who\n\n  \n  # a@example.org x\n",
+                &ParseOptions::default()
+            ),
+            []
+        );
+        for line in ["a@example.org", "a", "secret a@example.org"] {
+            assert_eq!(
+                said(line, &ParseOptions::default()),
+                [(1, Err(LineError::NoPassword))]
+            );
+        }
+    }
+
+    #[test]
+    fn a_line_may_have_a_separator_as_spreadsheets_write_it() {
+        for (line, password) in [
+            ("a@example.org,secret", "secret"),
+            ("a@example.org;correct horse", "correct horse"),
+            ("\"a@example.org\",\"secret\"", "secret"),
+            ("a@example.org,\"a,b\"", "a,b"),
+            ("a@example.org,\"say \"\"hi\"\"\"", "say \"hi\""),
+            ("a@example.org|a,b", "a,b"),
+        ] {
+            assert_password(line, Ok(password));
+        }
+    }
+
+    #[test]
+    fn what_may_be_meant_in_two_ways_is_a_fault() {
+        for (line, fault) in [
+            ("a@example.org \"correct horse\"", LineError::InQuotes),
+            ("a@example.org\t\"say \"\"hi\"\"\"", LineError::InQuotes),
+            ("a@example.org , secret", LineError::BetweenBlanks),
+            ("a@example.org, secret", LineError::Blanks),
+            ("a@example.org,a,b", LineError::Fields(3, 2)),
+            ("a@example.org,secret,", LineError::Fields(3, 2)),
+            ("1,a@example.org,secret", LineError::Fields(3, 2)),
+            ("a@example.org,sec\"ret", LineError::Quotes),
+            ("a@example.org,\"secret", LineError::Quotes),
+            ("a@example.org,\"sec\"ret", LineError::Quotes),
+            ("a@example.org,", LineError::NoPassword),
+            ("a@example.org,1.23457E+15", LineError::NotTyped),
+        ] {
+            assert_password(line, Err(fault));
+        }
+    }
+
+    #[test]
+    fn whoever_knows_how_the_file_is_written_can_say_so() {
+        let line = "a@example.org\t\"say \"\"hi\"\"\"";
+        let password = |format| {
+            let options = ParseOptions {
+                format: Some(format),
+                ..ParseOptions::default()
+            };
+            said(line, &options).remove(0).1.unwrap().1
+        };
+        assert_eq!(password(Format::Table), "say \"hi\"");
+        assert_eq!(password(Format::Lines), "\"say \"\"hi\"\"\"");
+        let password = |blanks| {
+            let options = ParseOptions {
+                blanks: Some(blanks),
+                ..ParseOptions::default()
+            };
+            said("a@example.org, secret", &options)
+                .remove(0)
+                .1
+                .unwrap()
+                .1
+        };
+        assert_eq!(password(Blanks::Drop), "secret");
+        assert_eq!(password(Blanks::Keep), " secret");
+    }
+}

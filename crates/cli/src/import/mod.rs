@@ -1,0 +1,294 @@
+//! `rookery user import`: creates accounts in bulk.
+//!
+//! * `list.rs` parses the file; `table.rs` and `columns.rs` handle files with a header;
+//! * this file creates the accounts in batches and reports the results;
+//! * `progress.rs` shows progress.
+
+mod columns;
+mod list;
+mod progress;
+mod table;
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, ValueEnum};
+use encoding_rs::Encoding;
+use rookery_admin::{MAX_USERS_PER_BATCH, NewUser, Request, Response, Secret};
+use rookery_auth::{AccountError, HashingError};
+use rookery_stanza::BareJid;
+use rookery_storage::StoreError;
+
+use crate::exit::Failure;
+use crate::output;
+use crate::target::AdminTarget;
+use crate::user::unexpected;
+use rookery_config::Config;
+use rookery_config::text::{self, TextError};
+use list::ParseOptions;
+use progress::Progress;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportCommand {
+    /// The file, or - for standard input
+    file: PathBuf,
+    /// The file format, if it cannot be detected
+    #[arg(long, value_enum)]
+    format: Option<Format>,
+    /// The encoding of a file that is neither UTF-8 nor UTF-16, such as windows-1252
+    #[arg(long, value_name = "NAME", value_parser = encoding)]
+    encoding: Option<&'static Encoding>,
+    /// How to treat whitespace around the passwords in a table
+    #[arg(long, value_enum)]
+    blanks: Option<Blanks>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Format {
+    /// One JID, whitespace and a password per line; quotes are part of the password
+    Lines,
+    /// Separated and optionally quoted fields, as in CSV
+    Table,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Blanks {
+    /// Keep it as part of the password
+    Keep,
+    /// Remove it
+    Drop,
+}
+
+/// The state of an import.
+struct Import {
+    target: AdminTarget,
+    progress: Progress,
+    made: usize,
+    /// Accounts that already existed.
+    found: usize,
+    refused: usize,
+}
+
+/// An account to create.
+struct Entry {
+    line: usize,
+    account: BareJid,
+    user: NewUser,
+}
+
+pub(crate) fn execute(config: &Config, command: &ImportCommand) -> Result<(), Failure> {
+    let text = read(&command.file, command.encoding)?;
+    let hosts = rookery_node::hosts(config);
+    let hosts: Vec<&str> = hosts.iter().map(|host| host.name()).collect();
+    let options = ParseOptions {
+        format: command.format,
+        blanks: command.blanks,
+        only_host: match hosts[..] {
+            [only] => Some(only.to_owned()),
+            _ => None,
+        },
+    };
+    let lines = list::read(&text, &options);
+    let mut import = Import {
+        target: AdminTarget::open(config)?,
+        progress: Progress::new(lines.len()),
+        made: 0,
+        found: 0,
+        refused: 0,
+    };
+    let mut lines_of = HashMap::new();
+    let mut entries = Vec::new();
+    for (line, said) in lines {
+        let entry = said.map_err(|fault| fault.to_string()).and_then(|said| {
+            let account = address(&said.jid, &hosts)?;
+            match lines_of.insert(account.clone(), line) {
+                None => Ok(Entry {
+                    line,
+                    account,
+                    user: NewUser {
+                        jid: said.jid,
+                        password: Secret(said.password),
+                    },
+                }),
+                Some(other) => Err(format!("{account}: is in line {other} already")),
+            }
+        });
+        match entry {
+            Ok(entry) => entries.push(entry),
+            Err(reason) => import.refuse(line, &reason),
+        }
+    }
+    let made = import.make(entries);
+    import.finish(made)
+}
+
+/// Parses the JID of an account on a served host. Errors do not quote the input, which may be a password.
+fn address(jid: &str, hosts: &[&str]) -> Result<BareJid, String> {
+    if !jid.contains('@') {
+        return Err("the address has no part before an @, or no host".to_owned());
+    }
+    let account =
+        BareJid::parse(jid).map_err(|error| format!("not an account's address: {error}"))?;
+    if hosts.contains(&account.domain()) {
+        Ok(account)
+    } else {
+        Err("the host of this address is not served here; add it to the configuration".to_owned())
+    }
+}
+
+fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
+    Encoding::for_label(name.as_bytes())
+        .ok_or("not known; save the file as UTF-8, or name one such as windows-1252 or shift_jis")
+}
+
+/// The accounts in a file that can be imported, with their passwords.
+pub(crate) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, Failure> {
+    let lines = list::read(&read(file, None)?, &ParseOptions::default()).into_iter();
+    let accounts = lines.map(|(line, said)| {
+        let wrong = |reason: &str| {
+            let name = file.display();
+            Failure::Usage(format!("{name}: line {line}: {reason}"))
+        };
+        let said = said.map_err(|fault| wrong(&fault.to_string()))?;
+        // The error must not quote the input, which may be a password.
+        let account = BareJid::parse(&said.jid)
+            .ok()
+            .filter(|it| it.local().is_some());
+        let account = account.ok_or_else(|| wrong("the address is not that of an account"))?;
+        Ok((account, said.password))
+    });
+    accounts.collect()
+}
+
+fn read(file: &Path, encoding: Option<&'static Encoding>) -> Result<String, Failure> {
+    let name = file.display();
+    let read = if file == Path::new("-") {
+        let mut bytes = Vec::new();
+        io::stdin().lock().read_to_end(&mut bytes).map(|_| bytes)
+    } else {
+        fs::read(file)
+    };
+    let bytes = read.map_err(|error| Failure::Unreadable(name.to_string(), error))?;
+    text::decode(&bytes, encoding).map_err(|error| {
+        let what = match error {
+            TextError::Encoding { .. } => {
+                "save the file as UTF-8, or name its encoding, such as --encoding windows-1252"
+            }
+            TextError::Utf8(_) => "leave out --encoding",
+        };
+        Failure::Usage(format!("{name}: {error}; {what}"))
+    })
+}
+
+// === impl Import ===
+
+impl Import {
+    fn refuse(&mut self, line: usize, reason: &str) {
+        self.refused += 1;
+        self.progress.clear();
+        output::complain(&format!("line {line}: {reason}"));
+    }
+
+    fn make(&mut self, entries: Vec<Entry>) -> Result<(), Failure> {
+        let mut entries = entries.into_iter();
+        loop {
+            let mut batch: Vec<Entry> = entries.by_ref().take(MAX_USERS_PER_BATCH).collect();
+            if batch.is_empty() {
+                return Ok(());
+            }
+            if self.found > 0 {
+                // This looks like a resumed import. An existence check is cheaper than hashing a password.
+                batch = self.missing(batch)?;
+            }
+            self.make_batch(batch)?;
+            self.progress.update(self.made + self.found + self.refused);
+        }
+    }
+
+    /// Returns the entries whose accounts do not exist yet.
+    fn missing(&mut self, batch: Vec<Entry>) -> Result<Vec<Entry>, Failure> {
+        let mut missing = Vec::new();
+        for entry in batch {
+            let jid = entry.account.to_string();
+            match self.target.ask(Request::UserExists { jid })? {
+                Response::Exists { exists: true } => self.found += 1,
+                Response::Exists { exists: false } => missing.push(entry),
+                other => return Err(unexpected(other)),
+            }
+        }
+        Ok(missing)
+    }
+
+    fn make_batch(&mut self, batch: Vec<Entry>) -> Result<(), Failure> {
+        let (lines, users): (Vec<_>, Vec<_>) = batch
+            .into_iter()
+            .map(|entry| ((entry.line, entry.account), entry.user))
+            .unzip();
+        let refused = match self.target.ask(Request::ImportUsers { users })? {
+            Response::Imported { refused } => refused,
+            other => return Err(unexpected(other)),
+        };
+        let exists = AccountError::Exists.to_string();
+        let mut trouble = Ok(());
+        for ((line, account), reason) in lines.into_iter().zip(refused) {
+            match reason {
+                None => self.made += 1,
+                Some(reason) if reason == exists => self.found += 1,
+                Some(reason) if !is_server_failure(&reason) => {
+                    self.refuse(line, &format!("{account}: {reason}"));
+                }
+                Some(reason) if trouble.is_ok() => {
+                    trouble = Err(Failure::Failed(format!("line {line}: {reason}")));
+                }
+                Some(_) => {}
+            }
+        }
+        trouble
+    }
+
+    /// Prints the totals, also after a failure.
+    fn finish(self, made_all: Result<(), Failure>) -> Result<(), Failure> {
+        let Self {
+            made,
+            found,
+            refused,
+            ..
+        } = self;
+        self.progress.clear();
+        let mut there = String::new();
+        if found > 0 {
+            there = format!("; there already: {found}");
+            output::complain("existing accounts keep their passwords");
+        }
+        output::print(&format!(
+            "accounts made: {made}; lines refused: {refused}{there}\n"
+        ))?;
+        if made_all.is_err() {
+            output::complain(
+                "the import has stopped; run the same command again to import the rest",
+            );
+        }
+        made_all?;
+        match (made, refused) {
+            (0, 0) if found == 0 => {
+                output::complain("the list names no account");
+                Ok(())
+            }
+            (0, 0) => Err(Failure::Refused("all accounts already exist".to_owned())),
+            (0, _) => Err(Failure::Refused("no account was made".to_owned())),
+            (_, 0) => Ok(()),
+            _ => Err(Failure::Partly(
+                "some lines were refused; see above".to_owned(),
+            )),
+        }
+    }
+}
+
+/// Whether the reason is a server failure rather than a problem with the line.
+fn is_server_failure(reason: &str) -> bool {
+    let store = StoreError::Unavailable(String::new()).to_string();
+    let hashing = [HashingError::Busy, HashingError::Ended];
+    reason.starts_with(&store) || hashing.iter().any(|error| error.to_string() == reason)
+}

@@ -1,0 +1,91 @@
+//! Import progress: one updating line on a terminal, otherwise a periodic line.
+
+use std::io::{self, IsTerminal};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::output;
+
+const TERMINAL_INTERVAL: Duration = Duration::from_millis(500);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Progress {
+    all: usize,
+    begun: Instant,
+    last_update: Instant,
+    is_terminal: bool,
+}
+
+// === impl Progress ===
+
+impl Progress {
+    pub(super) fn new(all: usize) -> Self {
+        let now = Instant::now();
+        Self {
+            all,
+            begun: now,
+            last_update: now,
+            is_terminal: io::stderr().is_terminal(),
+        }
+    }
+
+    /// Shows progress, at most once per interval and only while work remains.
+    pub(super) fn update(&mut self, done: usize) {
+        let pause = if self.is_terminal {
+            TERMINAL_INTERVAL
+        } else {
+            LOG_INTERVAL
+        };
+        if self.last_update.elapsed() < pause || done >= self.all {
+            return;
+        }
+        self.last_update = Instant::now();
+        let text = text(done, self.all, self.begun.elapsed());
+        if self.is_terminal {
+            output::replace_line(&text);
+        } else {
+            output::complain(&text);
+        }
+    }
+
+    /// Clears the progress line.
+    pub(super) fn clear(&self) {
+        if self.is_terminal {
+            output::replace_line("");
+        }
+    }
+}
+
+fn text(done: usize, all: usize, elapsed: Duration) -> String {
+    let count = |count| u32::try_from(count).unwrap_or(u32::MAX);
+    let each = elapsed.checked_div(count(done)).unwrap_or_default();
+    let left = each
+        .saturating_mul(count(all.saturating_sub(done)))
+        .as_secs();
+    let left = match left {
+        0..120 => format!("{left} seconds"),
+        _ => format!("{} minutes", left.div_ceil(60)),
+    };
+    format!("{done} of {all} accounts, about {left} left")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_is_left_is_told_by_what_it_took() {
+        let said = |done, seconds| text(done, 100_000, Duration::from_secs(seconds));
+        assert_eq!(
+            said(50_000, 60),
+            "50000 of 100000 accounts, about 60 seconds left"
+        );
+        assert_eq!(
+            said(10_000, 60),
+            "10000 of 100000 accounts, about 9 minutes left"
+        );
+        assert!(said(0, 60).starts_with("0 of 100000"));
+    }
+}

@@ -1,0 +1,149 @@
+//! `rookery node`: lists, drains and removes cluster nodes.
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use rookery_admin::cluster::{Cluster, Node, State};
+use rookery_admin::{Request, Response};
+
+use crate::cluster::{OutputFormat, RunningNode, find};
+use crate::exit::Failure;
+use crate::output;
+use crate::overview::{self, Column};
+use crate::user::unexpected;
+use rookery_config::Config;
+
+/// How often the remaining sessions are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum NodeCommand {
+    /// List the nodes with their states and session counts
+    List(OutputFormat),
+    /// Stop a node from accepting work, move its sessions to other nodes, and wait until it has none
+    Drain(DrainArgs),
+    /// Return a drained node to service
+    Undrain {
+        /// The node's id or address; by default this node
+        node: Option<String>,
+    },
+    /// Drain a node and remove it permanently; also works for a lost node
+    Decommission {
+        #[command(flatten)]
+        drained: DrainArgs,
+        /// Confirm the removal
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DrainArgs {
+    /// The node's id or address; by default this node
+    node: Option<String>,
+    /// How many seconds to wait at most; the drain continues after that
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u64,
+}
+
+pub(crate) fn execute(command: NodeCommand, config: &Config) -> Result<(), Failure> {
+    let mut server = RunningNode::connect(config)?;
+    let cluster = server.cluster()?;
+    match command {
+        NodeCommand::List(form) => form.print(&cluster, |cluster| {
+            overview::table(
+                cluster,
+                &[
+                    Column::Node,
+                    Column::Address,
+                    Column::State,
+                    Column::Sessions,
+                    Column::Leaving,
+                ],
+            )
+        }),
+        NodeCommand::Drain(drained) => {
+            let node = resolve_node(&cluster, drained.node.as_deref())?;
+            drain(&mut server, node, Duration::from_secs(drained.timeout))
+        }
+        NodeCommand::Undrain { node } => {
+            let node = resolve_node(&cluster, node.as_deref())?;
+            done(server.ask(&Request::UndrainNode { node })?)?;
+            output::print(&format!("node {node} is back in service\n"))
+        }
+        NodeCommand::Decommission { drained, yes } => {
+            let node = resolve_node(&cluster, drained.node.as_deref())?;
+            let timeout = Duration::from_secs(drained.timeout);
+            decommission(&mut server, &cluster, node, yes, timeout)
+        }
+    }
+}
+
+fn resolve_node(cluster: &Cluster, name: Option<&str>) -> Result<u64, Failure> {
+    name.map_or(Ok(cluster.seen_by), |name| find(cluster, name))
+}
+
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a command may block its own thread"
+)]
+fn drain(server: &mut RunningNode, node: u64, timeout: Duration) -> Result<(), Failure> {
+    done(server.ask(&Request::DrainNode { node })?)?;
+    let deadline = Instant::now() + timeout;
+    let mut last_printed = None;
+    loop {
+        let cluster = server.cluster()?;
+        let Some(now) = cluster.node(node).filter(|node| node.state != State::Down) else {
+            return output::print(&format!("node {node} has ended\n"));
+        };
+        if last_printed != Some(now.sessions) {
+            output::print(&format!("{now} has {} sessions\n", now.sessions))?;
+            last_printed = Some(now.sessions);
+        }
+        if now.sessions == 0 {
+            return Ok(());
+        }
+        if Instant::now() > deadline {
+            return Err(Failure::Partly(format!(
+                "{now} still has {} sessions; the drain continues: see `rookery node list`",
+                now.sessions
+            )));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Drains and removes a node. Checks first that removal is allowed, so that no node is drained in vain.
+fn decommission(
+    server: &mut RunningNode,
+    cluster: &Cluster,
+    node: u64,
+    yes: bool,
+    timeout: Duration,
+) -> Result<(), Failure> {
+    let remove = |confirmed| Request::RemoveNode { node, confirmed };
+    match server.ask(&remove(false))? {
+        Response::Unconfirmed { consequence } if !yes => {
+            return Err(Failure::RefusedWithDetails(vec![
+                format!("{consequence}."),
+                "To confirm, add --yes".to_owned(),
+            ]));
+        }
+        Response::Unconfirmed { consequence } => output::print(&format!("{consequence}\n"))?,
+        other => return Err(unexpected(other)),
+    }
+    if !cluster.node(node).is_some_and(Node::is_gone) {
+        drain(server, node, timeout)?;
+    }
+    done(server.ask(&remove(true))?)?;
+    output::print(&format!(
+        "node {node} does not belong to the cluster any more: stop its process, if it runs\n"
+    ))
+}
+
+fn done(response: Response) -> Result<(), Failure> {
+    match response {
+        Response::Done => Ok(()),
+        other => Err(unexpected(other)),
+    }
+}

@@ -1,0 +1,39 @@
+//! Reads a password from the command line, a terminal without echo, or standard input.
+
+use std::io::{self, IsTerminal};
+
+use crate::exit::Failure;
+use rookery_config::text;
+
+/// The password for `jid`.
+pub(crate) fn password(given: Option<String>, jid: &str) -> Result<String, Failure> {
+    if let Some(password) = given {
+        return Ok(password);
+    }
+    let password = if io::stdin().is_terminal() {
+        ask(jid)
+    } else {
+        text::first_line(&mut io::stdin().lock())
+    };
+    match password {
+        Ok(password) if password.is_empty() => Err(missing()),
+        Ok(password) => Ok(password),
+        Err(error) => Err(Failure::Unreadable("the password".to_owned(), error)),
+    }
+}
+
+fn ask(jid: &str) -> io::Result<String> {
+    let password = rpassword::prompt_password(format!("Password for {jid}: "))?;
+    if rpassword::prompt_password("Repeat the password: ")? == password {
+        Ok(password)
+    } else {
+        Err(io::Error::other(
+            "the passwords do not match; run the command again",
+        ))
+    }
+}
+
+fn missing() -> Failure {
+    let text = "no password; give it by --password, or as a line on standard input";
+    Failure::Password(text.to_owned())
+}

@@ -1,0 +1,65 @@
+//! `rookery cluster rebalance`: moves sessions from overloaded nodes to the others.
+
+use std::time::Duration;
+
+use clap::Args;
+use rookery_admin::cluster::Node;
+use rookery_admin::{Request, Response};
+
+use crate::cluster::RunningNode;
+use crate::exit::Failure;
+use crate::output;
+use crate::overview::{self, Column};
+use crate::user::unexpected;
+use rookery_config::Config;
+
+/// How often the sessions still to move are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Rebalance {
+    /// Maximum sessions per second that leave each node; each of their clients has to reconnect
+    #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    rate: u32,
+    /// Skip sessions that have been on their node for less than this many seconds
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    min_age: u32,
+    /// Stop rebalancing
+    #[arg(long, conflicts_with_all = ["rate", "min_age"])]
+    stop: bool,
+}
+
+/// Starts rebalancing and waits for it to finish. It continues if the command is interrupted.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "a command may block its own thread"
+)]
+pub(crate) fn rebalance(options: Rebalance, config: &Config) -> Result<(), Failure> {
+    let mut server = RunningNode::connect(config)?;
+    let Rebalance {
+        rate,
+        min_age,
+        stop,
+    } = options;
+    let rate = if stop { 0 } else { rate };
+    match server.ask(&Request::Rebalance { rate, min_age })? {
+        Response::Done => {}
+        other => return Err(unexpected(other)),
+    }
+    let mut told = None;
+    loop {
+        let cluster = server.cluster()?;
+        let left: u64 = cluster.nodes.iter().map(|node: &Node| node.leaving).sum();
+        if left == 0 || stop {
+            use Column::{Address, Node, Sessions, State};
+            return output::print_table(&cluster, |cluster| {
+                overview::table(cluster, &[Node, Address, State, Sessions])
+            });
+        }
+        if told != Some(left) {
+            output::print(&format!("{left} sessions are still to move\n"))?;
+            told = Some(left);
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}

@@ -1,0 +1,53 @@
+//! `rookery cluster reform`: recovers from the loss of a quorum by forming a new cluster.
+
+use rookery_admin::{Client, Request, Response};
+
+use crate::exit::Failure;
+use crate::output;
+use rookery_config::Config;
+use rookery_node::{DataDirectory, StartError};
+
+/// Records that this node's cluster is lost. Takes effect when the node restarts.
+pub(crate) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Failure> {
+    DataDirectory::switch_to_owner(&config.data_dir)?;
+    let directory = DataDirectory::prepare(&config.data_dir)?.cluster();
+    let failed = |error: rookery_cluster::IdentityError| {
+        Failure::from(StartError::from(rookery_cluster::ClusterError::from(error)))
+    };
+    let Some(cluster) = rookery_cluster::cluster_in(&directory).map_err(failed)? else {
+        let none = "the node of this configuration belongs to no cluster".to_owned();
+        return Err(Failure::Refused(none));
+    };
+    is_lost(config)?;
+    if confirmed != Some(&*cluster) {
+        return Err(Failure::RefusedWithDetails(vec![
+            format!(
+                "this node belongs to cluster {cluster}. If the majority of its voters is lost for good, it can \
+                 form a new cluster with the same store. Nodes of {cluster} that come back after that join the \
+                 new cluster automatically."
+            ),
+            format!("To confirm, add --confirm {cluster}"),
+        ]));
+    }
+    rookery_cluster::give_up(&directory, &cluster).map_err(failed)?;
+    output::print(&format!(
+        "cluster {cluster} is abandoned. Now restart this node gracefully (SIGTERM), so that its sessions \
+         survive: it founds a new cluster, which all other nodes join when they restart\n"
+    ))
+}
+
+/// Refuses if the running node reports a quorum. A node that is stopped or still joining does not object.
+fn is_lost(config: &Config) -> Result<(), Failure> {
+    let Some(mut server) = Client::connect(&config.admin_socket())? else {
+        return Ok(());
+    };
+    match server.request(&Request::ClusterStatus)? {
+        Response::Cluster(cluster) if cluster.has_quorum() => {
+            let (voters, answering) = cluster.voters();
+            Err(Failure::Refused(format!(
+                "{answering} of {voters} voters answer: the cluster is not lost; see `rookery cluster status`"
+            )))
+        }
+        _ => Ok(()),
+    }
+}

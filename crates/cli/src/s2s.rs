@@ -1,0 +1,106 @@
+//! `rookery s2s`: server-to-server streams.
+
+use clap::Subcommand;
+use rookery_admin::streams::{Direction, MAX_LISTED_STREAMS, Stream};
+use rookery_admin::{Request, Response};
+use tokio::runtime::Runtime;
+
+use crate::cluster::{OutputFormat, RunningNode};
+use crate::exit::Failure;
+use crate::output;
+use crate::user::unexpected;
+use rookery_config::Config;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum S2sCommand {
+    /// List the server-to-server streams of the server or cluster node that runs here
+    List {
+        /// Only those with this domain
+        domain: Option<String>,
+        #[command(flatten)]
+        form: OutputFormat,
+    },
+    /// Test federation with another domain in both directions
+    ///
+    /// The inbound test covers our DNS records, port and certificate, so the server has to be running.
+    Check {
+        /// The domain, such as example.org
+        domain: String,
+        /// The local host or service domain to test; the first host by default
+        #[arg(long, value_name = "DOMAIN")]
+        from: Option<String>,
+    },
+    /// Close the streams with a domain once their queues are sent. The next stanza reconnects, even after a failure
+    Close {
+        /// The domain
+        domain: String,
+    },
+}
+
+pub(crate) fn execute(
+    command: S2sCommand,
+    load: impl FnOnce() -> Result<Config, Failure>,
+) -> Result<(), Failure> {
+    match command {
+        S2sCommand::List { domain, form } => {
+            let request = Request::ListStreams { domain };
+            match RunningNode::connect(&load()?)?.ask(&request)? {
+                Response::Streams { streams } => form.print(&streams, |streams| table(streams)),
+                other => Err(unexpected(other)),
+            }
+        }
+        S2sCommand::Check { domain, from } => {
+            let config = load()?;
+            let runtime = Runtime::new().map_err(|error| Failure::Failed(error.to_string()))?;
+            let said = runtime.block_on(Box::pin(check(&config, &domain, from)))?;
+            output::print(&format!("{said}\n"))
+        }
+        S2sCommand::Close { domain } => {
+            let request = Request::CloseStreams { domain };
+            match RunningNode::connect(&load()?)?.ask(&request)? {
+                Response::Closed { streams: 1 } => output::print("closing 1 stream\n"),
+                Response::Closed { streams } => {
+                    output::print(&format!("closing {streams} streams\n"))
+                }
+                other => Err(unexpected(other)),
+            }
+        }
+    }
+}
+
+async fn check(config: &Config, domain: &str, from: Option<String>) -> Result<String, Failure> {
+    let tell = |step: String| {
+        if output::print(&format!("{step}\n")).is_err() {
+            tracing::debug!(step, "cannot write to standard output");
+        }
+    };
+    let checked = rookery_node::check_federation(config, from, domain, tell).await;
+    match checked.map_err(|error| Failure::Failed(error.to_string()))? {
+        Ok(()) => Ok(format!("local users can send to {domain}")),
+        Err(reason) => Err(Failure::Failed(format!("{domain}: {reason}"))),
+    }
+}
+
+fn table(streams: &[Stream]) -> String {
+    let nothing = || "-".to_owned();
+    let line = |stream: &Stream| {
+        let direction = match stream.direction {
+            Direction::In => "in",
+            Direction::Out => "out",
+        };
+        let domain = stream.domain.clone().unwrap_or_else(nothing);
+        let host = stream.host.clone().unwrap_or_else(nothing);
+        let address = stream.address.clone().unwrap_or_else(nothing);
+        let waiting = stream.waiting;
+        format!("{domain:<30} {direction:<4} {waiting:>7}  {address:<24} {host}\n")
+    };
+    let mut table = format!(
+        "{:<30} {:<4} {:>7}  {:<24} HOST\n",
+        "DOMAIN", "DIR", "WAITING", "ADDRESS"
+    );
+    table.extend(streams.iter().map(line));
+    if streams.len() == MAX_LISTED_STREAMS {
+        table.push_str("There may be more: name a domain.\n");
+    }
+    table
+}

@@ -1,0 +1,121 @@
+//! Sends administration requests to the running server, or executes them on the store if no server runs.
+
+use rookery_admin::{Actor, Client, Operations, Request, Response};
+use rookery_storage_embedded::OpenError;
+use rookery_telemetry::Registry;
+use tokio::runtime::Runtime;
+
+use crate::exit::Failure;
+use crate::output;
+use rookery_config::Config;
+use rookery_node::{StartError, Stores};
+
+/// The target of administration requests.
+#[derive(Debug)]
+pub(crate) enum AdminTarget {
+    /// The running server.
+    Server(Client),
+    /// The store, opened directly because no server runs.
+    Store(Box<LocalStore>),
+}
+
+/// The store, opened by this command.
+#[derive(Debug)]
+pub(crate) struct LocalStore {
+    runtime: Runtime,
+    operations: Operations,
+    stores: Stores,
+    /// Whether other nodes may use the store.
+    is_of_cluster: bool,
+}
+
+// === impl AdminTarget ===
+
+impl AdminTarget {
+    /// Finds the server of this configuration, or opens its store.
+    pub(crate) fn open(config: &Config) -> Result<Self, Failure> {
+        let socket = config.admin_socket();
+        if let Some(client) = Client::connect(&socket)? {
+            return Ok(Self::Server(client));
+        }
+        match LocalStore::open(config) {
+            Ok(opened) => Ok(Self::Store(Box::new(opened))),
+            Err(StartError::Store(error @ OpenError::InUse { .. })) => {
+                let socket = socket.display();
+                Err(Failure::Failed(format!(
+                    "no server answers on {socket}, and {error}"
+                )))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    pub(crate) fn ask(&mut self, request: Request) -> Result<Response, Failure> {
+        match self {
+            Self::Server(client) => Ok(client.request(&request)?),
+            Self::Store(opened) => opened.perform(request),
+        }
+    }
+}
+
+// === impl LocalStore ===
+
+impl LocalStore {
+    fn open(config: &Config) -> Result<Self, StartError> {
+        let is_new = !config.data_dir.exists();
+        rookery_node::DataDirectory::switch_to_owner(&config.data_dir)?;
+        let runtime = rookery_node::control_runtime(config)?;
+        let mut config = config.clone();
+        // No logins compete for CPU here. Two hashers per CPU keep all CPUs busy until the batch ends.
+        config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
+        let directory = rookery_node::DataDirectory::prepare(&config.data_dir)?;
+        if is_new && directory.is_of_root() {
+            let path = config.data_dir.display();
+            output::complain(&format!(
+                "{path} is new and belongs to root; if the server runs as another user, change its owner first: \
+                 chown -R USER {path}"
+            ));
+        }
+        let registry = Registry::new();
+        let opened = Stores::open(&config.store, &directory, runtime.handle(), &registry);
+        let stores = runtime.block_on(Box::pin(opened))?;
+        let accounts = rookery_node::Accounts {
+            config: &config,
+            hosts: &rookery_node::hosts(&config),
+            stores: stores.clone(),
+            runtime: runtime.handle(),
+            registry: &registry,
+            secret: directory.secret()?,
+            files: rookery_node::open_files(&config, &directory, &registry)?,
+        };
+        let operations = accounts.operations(&accounts.authenticator(), None);
+        Ok(Self {
+            runtime,
+            operations,
+            stores,
+            is_of_cluster: config.cluster.listen.is_some(),
+        })
+    }
+
+    /// Executes a request. In a cluster, those that end sessions are refused: only a running node can notify the
+    /// others.
+    fn perform(&self, request: Request) -> Result<Response, Failure> {
+        let ends_sessions = matches!(
+            request,
+            Request::SetPassword(_) | Request::DeleteUser { .. }
+        );
+        if self.is_of_cluster && ends_sessions {
+            let why = "no server answers here, and the account may be logged in elsewhere: run this on a running node";
+            return Err(Failure::Absent(why.to_owned()));
+        }
+        let actor = Actor::local();
+        let performed = self.operations.perform(&actor, request);
+        Ok(self.runtime.block_on(Box::pin(performed)))
+    }
+}
+
+impl Drop for LocalStore {
+    fn drop(&mut self) {
+        self.runtime.block_on(self.stores.close());
+    }
+}

@@ -1,0 +1,250 @@
+//! Compares the file with the running configuration, and finds the changes that apply without a restart.
+
+use serde_json::{Map, Value};
+
+use crate::keys::{Entry, Key, Keys, Section, join, written};
+use crate::problem::{Origin, Problem, Problems};
+use crate::sections::Config;
+
+/// A key whose value has changed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Change {
+    /// The key; in a repeated section with the name of the table: `host[example.org].registration`.
+    pub key: String,
+    /// The running value in TOML syntax; secrets are hidden.
+    pub running: Option<String>,
+    /// The value in the file.
+    pub file: Option<String>,
+    /// Whether the key is reloadable.
+    pub reload: bool,
+}
+
+/// The result of comparing two configurations.
+#[derive(Clone, Debug)]
+pub struct Comparison {
+    /// The running configuration with all reloadable changes applied.
+    pub config: Config,
+    /// The changes, ordered by key.
+    pub changes: Vec<Change>,
+}
+
+/// Compares `running` with `file`, and applies the reloadable changes.
+///
+/// # Errors
+/// Never, for configurations that were read from files.
+pub fn compare(running: &Config, file: &Config) -> Result<Comparison, Problems> {
+    compared(running, file).map_err(|error| {
+        Problems(vec![Problem {
+            origin: Origin::Default,
+            key: String::new(),
+            text: format!("settings cannot be compared: {error}"),
+        }])
+    })
+}
+
+fn compared(running: &Config, file: &Config) -> serde_json::Result<Comparison> {
+    let mut config = serde_json::to_value(running)?;
+    let file = serde_json::to_value(file)?;
+    let mut walk = Differ {
+        keys: Keys::new(),
+        changes: Vec::new(),
+    };
+    if let (Value::Object(config), Value::Object(file)) = (&mut config, &file) {
+        walk.table(&KeyPath::default(), config, file);
+    }
+    walk.changes.sort_by(|one, other| one.key.cmp(&other.key));
+    Ok(Comparison {
+        config: serde_json::from_value(config)?,
+        changes: walk.changes,
+    })
+}
+
+/// The path of a key, in the schema and as displayed.
+#[derive(Default)]
+struct KeyPath {
+    schema: String,
+    shown: String,
+}
+
+struct Differ {
+    keys: Keys,
+    changes: Vec<Change>,
+}
+
+// === impl Differ ===
+
+impl Differ {
+    /// Copies the reloadable values into the running table. Both tables have all keys.
+    fn table(&mut self, at: &KeyPath, running: &mut Map<String, Value>, file: &Map<String, Value>) {
+        for (name, running) in running {
+            let Some(file) = file.get(name).filter(|file| *file != running) else {
+                continue;
+            };
+            let path = at.child(name);
+            let (section, key) = match self.keys.entry(&path.schema) {
+                Some(Entry::Section(section)) => (Some(section.clone()), None),
+                Some(Entry::Key(key)) => (None, Some(key.clone())),
+                None => (None, None),
+            };
+            match (section, key, running, file) {
+                (Some(section), _, Value::Array(running), Value::Array(file)) => {
+                    self.tables(&section, &path, running, file);
+                }
+                (Some(_), _, Value::Object(running), Value::Object(file)) => {
+                    self.table(&path, running, file);
+                }
+                (_, Some(key), running, file) => {
+                    let values = [&*running, file].map(|value| shown(&key, value));
+                    self.change(path.shown, values, key.reload);
+                    if key.reload {
+                        running.clone_from(file);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Compares the tables of a repeated section, matched by name.
+    fn tables(
+        &mut self,
+        section: &Section,
+        at: &KeyPath,
+        running: &mut Vec<Value>,
+        file: &[Value],
+    ) {
+        let (before, after) = (names(running), names(file));
+        if before != after {
+            let values = [&before, &after].map(|names| Some(written(names)));
+            self.change(at.shown.clone(), values, section.reload);
+            if section.reload {
+                return file.clone_into(running);
+            }
+        }
+        for running in running {
+            let name = running.get("name").cloned().unwrap_or_default();
+            let file = file.iter().find(|file| file.get("name") == Some(&name));
+            if let (Value::Object(running), Some(Value::Object(file))) = (running, file) {
+                self.table(&at.named(&name), running, file);
+            }
+        }
+    }
+
+    fn change(&mut self, key: String, [running, file]: [Option<String>; 2], reload: bool) {
+        self.changes.push(Change {
+            key,
+            running,
+            file,
+            reload,
+        });
+    }
+}
+
+fn names(tables: &[Value]) -> Value {
+    let names = tables.iter().filter_map(|table| table.get("name"));
+    names.cloned().collect()
+}
+
+fn shown(key: &Key, value: &Value) -> Option<String> {
+    match value {
+        Value::Null => None,
+        Value::String(text) if text.is_empty() => None,
+        _ if key.is_secret() => Some("(hidden)".to_owned()),
+        value => Some(written(value)),
+    }
+}
+
+// === impl KeyPath ===
+
+impl KeyPath {
+    fn child(&self, name: &str) -> Self {
+        Self {
+            schema: join(&self.schema, name),
+            shown: join(&self.shown, name),
+        }
+    }
+
+    fn named(&self, name: &Value) -> Self {
+        Self {
+            schema: self.schema.clone(),
+            shown: format!("{}[{}]", self.shown, name.as_str().unwrap_or_default()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::parse;
+
+    fn read(text: &str) -> Config {
+        parse("test.toml", text, &[]).unwrap()
+    }
+
+    /// The changes as `key: running -> file`, those that need a restart with `!`.
+    fn changes(running: &str, file: &str) -> (Config, Vec<String>) {
+        let Comparison { config, changes } = compare(&read(running), &read(file)).unwrap();
+        let tell = |change: Change| {
+            let mark = if change.reload { "" } else { "!" };
+            let [running, file] = [change.running, change.file].map(Option::unwrap_or_default);
+            format!("{mark}{}: {running} -> {file}", change.key)
+        };
+        (config, changes.into_iter().map(tell).collect())
+    }
+
+    #[test]
+    fn what_is_read_again_is_taken_over_and_the_rest_is_named() {
+        let file = "[limits]\nconnections = 5\nlogins_in_progress = 20\n[store]\nkind = 'redis'\n[log]\nlevel = 'debug'";
+        let (config, changes) = changes("", file);
+        let expected = [
+            "limits.connections: 100000 -> 5",
+            "!limits.logins_in_progress: 4096 -> 20",
+            "log.level: \"info\" -> \"debug\"",
+            "!store.kind: \"embedded\" -> \"redis\"",
+        ];
+        assert_eq!(changes, expected);
+        let running = read("[limits]\nconnections = 5\n[log]\nlevel = 'debug'");
+        assert_eq!(config, running);
+    }
+
+    #[test]
+    fn hosts_and_components_are_compared_by_their_names() {
+        let running = "[[host]]\nname = 'a.example'\n[[host]]\nname = 'b.example'\n\
+             [[component]]\nname = 'irc.example'\nsecret = 'old-secret'";
+        let file = "[[host]]\nname = 'b.example'\nregistration = true\narchive_max_age_days = 7\n\
+             [[component]]\nname = 'irc.example'\nsecret = 'new-secret'";
+        let (config, changes) = changes(running, file);
+        let expected = [
+            "component[irc.example].secret: (hidden) -> (hidden)",
+            "!host: [\"a.example\", \"b.example\"] -> [\"b.example\"]",
+            "host[b.example].archive_max_age_days:  -> 7",
+            "!host[b.example].registration: false -> true",
+        ];
+        assert_eq!(changes, expected);
+        assert_eq!(config.component[0].secret, "new-secret");
+        assert_eq!(config.host.len(), 2);
+        assert_eq!(config.host[1].archive_max_age_days, Some(7));
+        assert!(!config.host[1].registration);
+    }
+
+    #[test]
+    fn tokens_come_and_go_while_the_server_runs() {
+        let token = |name: &str| {
+            let hash = "0".repeat(64);
+            format!("[[admin.token]]\nname = '{name}'\nsha256 = '{hash}'\n")
+        };
+        let (config, changes) = changes(&token("a"), &(token("a") + &token("b")));
+        assert_eq!(changes, ["admin.token: [\"a\"] -> [\"a\", \"b\"]"]);
+        assert_eq!(config.admin.token.len(), 2);
+    }
+
+    #[test]
+    fn a_configuration_does_not_differ_from_itself() {
+        let whole = crate::example::text();
+        for text in ["", whole.as_str()] {
+            let (config, changes) = changes(text, text);
+            assert_eq!(changes, [""; 0]);
+            assert_eq!(config, read(text));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Environment overrides: `ROOKERY_LISTENER_C2S_ADDRESS` sets `listener.c2s.address`.
+
+use crate::hints;
+use crate::keys::{Key, Keys, Kind, shown};
+use crate::load::{Draft, understood};
+use crate::problem::Origin;
+
+/// The prefix of Rookery's variables.
+const PREFIX: &str = "ROOKERY_";
+
+/// Names the hosts.
+const HOST: &str = "ROOKERY_HOST";
+
+/// Variables with the prefix that are not settings.
+const NON_SETTINGS: [&str; 1] = ["ROOKERY_CONFIG"];
+
+/// Kubernetes sets variables with these words for each service, of which some may be called `rookery` or
+/// `rookery-redis`; no setting has them in its name.
+const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
+
+/// Reads all `ROOKERY_` variables into the draft.
+pub(crate) fn read(keys: &Keys, variables: &[(String, String)], draft: &mut Draft) {
+    for (name, text) in variables.iter().filter(|(name, _)| is_ours(name)) {
+        let origin = Origin::Variable(name.clone());
+        if text.contains(char::REPLACEMENT_CHARACTER) {
+            let text = "is not in UTF-8; set it again in a terminal that uses UTF-8".to_owned();
+            draft.problem(origin, "", text);
+        } else if name == HOST {
+            hosts(text, origin, draft);
+        } else if let Some(key) = known(keys, name) {
+            setting(keys, key, text, origin, draft);
+        } else {
+            let text = hints::unknown_variable(keys, name);
+            draft.problem(origin, "", text);
+        }
+    }
+}
+
+/// The key that a variable overrides.
+fn known<'a>(keys: &'a Keys, name: &str) -> Option<&'a Key> {
+    let mut known = keys.keys().filter(|key| !keys.is_repeated(&key.path));
+    known.find(|key| key.variable() == name)
+}
+
+fn is_ours(name: &str) -> bool {
+    name.starts_with(PREFIX)
+        && !NON_SETTINGS.contains(&name)
+        && !SERVICE_LINKS.iter().any(|link| name.contains(link))
+}
+
+fn setting(keys: &Keys, key: &Key, text: &str, origin: Origin, draft: &mut Draft) {
+    let value = value(&key.kind, text);
+    match value.and_then(|value| understood(keys, key, value)) {
+        Ok(value) => {
+            draft.origins.insert(key.path.clone(), origin);
+            insert(&mut draft.table, &key.path, value);
+        }
+        Err(text) => draft.problem(origin, "", key.without_secret(text)),
+    }
+}
+
+/// Replaces the list of hosts. Hosts that are also in the file keep their settings.
+fn hosts(text: &str, origin: Origin, draft: &mut Draft) {
+    let known = match draft.table.remove("host") {
+        Some(toml::Value::Array(known)) => known,
+        _ => Vec::new(),
+    };
+    let named = |name: &str| {
+        let known = known.iter().find(|host| {
+            let known = host.get("name").and_then(toml::Value::as_str);
+            known.is_some_and(|known| known.eq_ignore_ascii_case(name))
+        });
+        let new = || {
+            let name = toml::Value::String(name.to_owned());
+            toml::Value::Table([("name".to_owned(), name)].into_iter().collect())
+        };
+        known.cloned().unwrap_or_else(new)
+    };
+    let hosts: Vec<toml::Value> = items(text).map(named).collect();
+    // The hosts' line numbers in the file no longer apply.
+    draft.origins.retain(|path, _| !path.starts_with("host"));
+    draft.origins.insert("host".to_owned(), origin);
+    draft
+        .table
+        .insert("host".to_owned(), toml::Value::Array(hosts));
+}
+
+/// Parses a variable as the type of its key.
+fn value(kind: &Kind, text: &str) -> Result<toml::Value, String> {
+    let expected = |kind: &Kind| Err(format!("expected {}, found {}", plain(kind), shown(text)));
+    match kind {
+        Kind::Text => Ok(toml::Value::String(text.to_owned())),
+        Kind::Choice(words) if words.iter().any(|word| word == text) => {
+            Ok(toml::Value::String(text.to_owned()))
+        }
+        Kind::Switch if text == "true" || text == "false" => {
+            Ok(toml::Value::Boolean(text == "true"))
+        }
+        Kind::Whole => match text.parse::<i64>() {
+            Ok(number @ 0..) => Ok(toml::Value::Integer(number)),
+            _ => expected(kind),
+        },
+        Kind::List(kind) => {
+            let items = items(text).map(|item| value(kind, item));
+            items.collect::<Result<_, _>>().map(toml::Value::Array)
+        }
+        Kind::Choice(_) | Kind::Switch => expected(kind),
+    }
+}
+
+/// Describes the expected value of a variable, which has no quotes or brackets.
+fn plain(kind: &Kind) -> String {
+    match kind {
+        Kind::Text => "text".to_owned(),
+        Kind::List(kind) => format!("{}, several separated by commas", plain(kind)),
+        other => other.expected().replace('"', ""),
+    }
+}
+
+fn items(text: &str) -> impl Iterator<Item = &str> {
+    text.split(',')
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+}
+
+fn insert(table: &mut toml::Table, path: &str, value: toml::Value) {
+    let Some((first, rest)) = path.split_once('.') else {
+        table.insert(path.to_owned(), value);
+        return;
+    };
+    let empty = || toml::Value::Table(toml::Table::new());
+    let inner = table.entry(first).or_insert_with(empty);
+    if let toml::Value::Table(inner) = inner {
+        insert(inner, rest, value);
+    }
+}

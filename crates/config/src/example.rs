@@ -1,0 +1,64 @@
+//! Generates the example file: every key with its description and default.
+
+use crate::keys::{Key, Keys, Section};
+
+const WIDTH: usize = 100;
+
+const HEAD: &str = "\
+# Every setting of Rookery with its default: `rookery config example` prints this. A file needs only what
+# differs. `rookery check-config FILE` checks a file; `rookery config reference` explains it.
+";
+
+/// The whole file.
+pub fn text() -> String {
+    let mut lines = vec![HEAD.to_owned()];
+    for section in Keys::new().sections() {
+        if section.keys.is_empty() {
+            continue;
+        }
+        if !section.path.is_empty() {
+            lines.extend(comment(&section.text));
+            lines.push(mark(section) + &section.heading());
+        }
+        for key in &section.keys {
+            lines.extend(comment(&key.text));
+            lines.push(mark(section) + setting(key).trim_start_matches(mark(section).as_str()));
+        }
+        lines.push(String::new());
+    }
+    let mut text = lines.join("\n");
+    text.truncate(text.trim_end().len());
+    text.push('\n');
+    text
+}
+
+/// The line prefix of a section. Repeated sections are commented out, except `[[host]]`, which has a default entry.
+fn mark(section: &Section) -> String {
+    let is_absent = section.repeated && section.path != "host";
+    (if is_absent { "#" } else { "" }).to_owned()
+}
+
+/// The key with its default; a key that has none is commented out.
+fn setting(key: &Key) -> String {
+    match (key.path.as_str(), key.default_text()) {
+        // The default host.
+        ("host.name", _) => "name = \"localhost\"".to_owned(),
+        (_, Some(default)) => format!("{} = {default}", key.name),
+        (_, None) => format!("#{} = {}", key.name, key.kind.placeholder()),
+    }
+}
+
+/// Wraps a text into comment lines.
+fn comment(text: &str) -> Vec<String> {
+    let mut lines = Vec::new();
+    let mut line = "#".to_owned();
+    for word in text.split_whitespace() {
+        if line.len() + 1 + word.len() > WIDTH {
+            lines.push(std::mem::replace(&mut line, "#".to_owned()));
+        }
+        line.push(' ');
+        line.push_str(word);
+    }
+    lines.push(line);
+    lines
+}

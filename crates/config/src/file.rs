@@ -1,0 +1,202 @@
+//! Reads the TOML file, checking every key and the type of its value.
+
+use std::ops::Range;
+
+use toml::Spanned;
+use toml::de::{DeArray, DeTable, DeValue};
+
+use crate::hints;
+use crate::keys::{Entry, Key, Keys, Kind, Section, join, shown};
+use crate::load::{Draft, understood};
+use crate::problem::Origin;
+
+/// A key path, in the schema and with the indices of repeated sections.
+#[derive(Clone, Default)]
+struct KeyPath {
+    schema: String,
+    concrete: String,
+}
+
+struct Reader<'a> {
+    keys: &'a Keys,
+    name: &'a str,
+    text: &'a str,
+    draft: &'a mut Draft,
+}
+
+/// Reads the text of the file called `name` into the draft.
+pub(crate) fn read(keys: &Keys, name: &str, text: &str, draft: &mut Draft) {
+    let mut reader = Reader {
+        keys,
+        name,
+        text,
+        draft,
+    };
+    let (document, errors) = DeTable::parse_recoverable(text);
+    let mut told = None;
+    for error in &errors {
+        // The message names what TOML expects. It never quotes the line, which may hold a secret.
+        let span = error.span().unwrap_or_default();
+        let hint = hints::look_alike(line(text, span.start)).unwrap_or_default();
+        let problem = format!("this is not TOML: {}{hint}", error.message());
+        let origin = reader.origin(span);
+        // Report only the first error in each line.
+        if told.replace(origin.clone()) != Some(origin.clone()) {
+            reader.draft.problem(origin, "", problem);
+        }
+    }
+    if errors.is_empty() {
+        let table = reader.table(document.get_ref(), &KeyPath::default());
+        reader.draft.table = table;
+    }
+}
+
+/// The line that contains byte offset `at`.
+fn line(text: &str, at: usize) -> &str {
+    let (before, behind) = text.split_at_checked(at).unwrap_or((text, ""));
+    let begin = before.rfind('\n').map_or(0, |end| end + 1);
+    let end = behind.find('\n').map_or(text.len(), |end| at + end);
+    text.get(begin..end).unwrap_or_default()
+}
+
+// === impl Reader ===
+
+impl Reader<'_> {
+    fn table(&mut self, table: &DeTable<'_>, at: &KeyPath) -> toml::Table {
+        let mut read = toml::Table::new();
+        for (name, value) in table {
+            let path = at.child(name.get_ref());
+            let origin = self.origin(name.span());
+            self.draft
+                .origins
+                .insert(path.concrete.clone(), origin.clone());
+            let value = match self.keys.entry(&path.schema) {
+                Some(Entry::Section(section)) => self.section(section, value, &path, origin),
+                Some(Entry::Key(key)) => self.value(key, value, origin),
+                None => {
+                    let text = hints::unknown_key(self.keys, &at.schema, name.get_ref());
+                    self.draft.problem(origin, &path.schema, text);
+                    None
+                }
+            };
+            if let Some(value) = value {
+                read.insert(name.get_ref().to_string(), value);
+            }
+        }
+        read
+    }
+
+    fn section(
+        &mut self,
+        section: &Section,
+        value: &Spanned<DeValue<'_>>,
+        path: &KeyPath,
+        origin: Origin,
+    ) -> Option<toml::Value> {
+        let read = match value.get_ref() {
+            DeValue::Array(items) if section.repeated => self.tables(items, path),
+            DeValue::Table(table) if !section.repeated => {
+                Some(toml::Value::Table(self.table(table, path)))
+            }
+            _ => None,
+        };
+        if read.is_none() {
+            let text = format!("is a table; write {} above its keys", section.heading());
+            self.draft.problem(origin, &path.schema, text);
+        }
+        read
+    }
+
+    /// Reads the tables of a repeated section; `None` if any item is not a table.
+    fn tables(&mut self, items: &DeArray<'_>, path: &KeyPath) -> Option<toml::Value> {
+        let mut read = Vec::new();
+        for (index, item) in items.iter().enumerate() {
+            let (table, path) = (item.get_ref().as_table()?, path.item(index));
+            let origin = self.origin(item.span());
+            self.draft.origins.insert(path.concrete.clone(), origin);
+            read.push(toml::Value::Table(self.table(table, &path)));
+        }
+        Some(toml::Value::Array(read))
+    }
+
+    fn value(
+        &mut self,
+        key: &Key,
+        value: &Spanned<DeValue<'_>>,
+        origin: Origin,
+    ) -> Option<toml::Value> {
+        let read = fits(&key.kind, value.get_ref());
+        let read = read.and_then(|value| understood(self.keys, key, value));
+        let problem = |text| {
+            let text = key.without_secret(text);
+            self.draft.problem(origin, &key.path, text);
+        };
+        read.map_err(problem).ok()
+    }
+
+    fn origin(&self, span: Range<usize>) -> Origin {
+        let before = self.text.as_bytes().iter().take(span.start);
+        let line = 1 + before.filter(|byte| **byte == b'\n').count();
+        Origin::Line {
+            file: self.name.to_owned(),
+            line,
+        }
+    }
+}
+
+// === impl KeyPath ===
+
+impl KeyPath {
+    fn child(&self, name: &str) -> Self {
+        Self {
+            schema: join(&self.schema, name),
+            concrete: join(&self.concrete, name),
+        }
+    }
+
+    fn item(&self, index: usize) -> Self {
+        Self {
+            schema: self.schema.clone(),
+            concrete: format!("{}.{index}", self.concrete),
+        }
+    }
+}
+
+/// Converts the value if it has the expected kind; otherwise describes the mismatch.
+fn fits(kind: &Kind, value: &DeValue<'_>) -> Result<toml::Value, String> {
+    let expected = || format!("expected {}, found {}", kind.expected(), found(value));
+    match (kind, value) {
+        (Kind::Text, DeValue::String(text)) => Ok(toml::Value::String(text.to_string())),
+        (Kind::Choice(words), DeValue::String(text)) => {
+            let known = words.iter().any(|word| word == text);
+            known
+                .then(|| toml::Value::String(text.to_string()))
+                .ok_or_else(expected)
+        }
+        (Kind::Switch, DeValue::Boolean(on)) => Ok(toml::Value::Boolean(*on)),
+        (Kind::Whole, DeValue::Integer(number)) => {
+            let read = i64::from_str_radix(number.as_str(), number.radix()).ok();
+            read.filter(|number| *number >= 0)
+                .map(toml::Value::Integer)
+                .ok_or_else(expected)
+        }
+        (Kind::List(kind), DeValue::Array(items)) => {
+            let items = items.iter().map(|item| fits(kind, item.get_ref()));
+            items.collect::<Result<_, _>>().map(toml::Value::Array)
+        }
+        _ => Err(expected()),
+    }
+}
+
+/// Describes a value for an error message.
+fn found(value: &DeValue<'_>) -> String {
+    match value {
+        DeValue::String(text) => shown(text),
+        DeValue::Integer(number) => format!("the number {}", number.as_str()),
+        DeValue::Float(number) => format!("the number {}", number.as_str()),
+        DeValue::Boolean(on) => on.to_string(),
+        DeValue::Datetime(_) => "a date".to_owned(),
+        DeValue::Array(_) => "a list".to_owned(),
+        DeValue::Table(_) => "a table".to_owned(),
+    }
+}

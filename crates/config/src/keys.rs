@@ -1,0 +1,366 @@
+//! The list of all sections and keys, derived from the schema of [`Config`].
+
+use rookery_admin::access::Token;
+use schemars::generate::SchemaSettings;
+use serde_json::Value;
+
+use crate::sections::{Component, Config, Host};
+
+/// All sections, in the order in which they are declared.
+#[derive(Clone, Debug)]
+pub struct Keys {
+    sections: Vec<Section>,
+}
+
+/// A table of the file.
+#[derive(Clone, Debug)]
+pub struct Section {
+    /// Such as `listener.c2s`; empty for the top of the file.
+    pub path: String,
+    /// Whether there may be several: `[[host]]`.
+    pub repeated: bool,
+    /// Whether it is reloadable; for a repeated section, whether tables can be added and removed at run time.
+    pub reload: bool,
+    /// Its description.
+    pub text: String,
+    /// Its keys.
+    pub keys: Vec<Key>,
+}
+
+/// A setting.
+#[derive(Clone, Debug)]
+pub struct Key {
+    /// Its name in its section.
+    pub name: String,
+    /// Its section and name, such as `listener.c2s.address`.
+    pub path: String,
+    /// The type of its value.
+    pub kind: Kind,
+    /// Whether it is reloadable; otherwise a change needs a restart.
+    pub reload: bool,
+    /// The default; `Null` if there is none.
+    pub default: Value,
+    /// Its description.
+    pub text: String,
+}
+
+/// The type of a setting's value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A string.
+    Text,
+    /// A whole number that is not negative.
+    Whole,
+    /// `true` or `false`.
+    Switch,
+    /// One of these words.
+    Choice(Vec<String>),
+    /// A list.
+    List(Box<Kind>),
+}
+
+/// The section or key at a path.
+pub(crate) enum Entry<'a> {
+    Section(&'a Section),
+    Key(&'a Key),
+}
+
+// === impl Keys ===
+
+impl Keys {
+    /// Builds the list from the schema.
+    pub fn new() -> Self {
+        let schema = SchemaSettings::default()
+            .into_generator()
+            .into_root_schema_for::<Config>();
+        let schema = schema.to_value();
+        let mut defaults = serde_json::to_value(Config::default()).unwrap_or_default();
+        // The default of a repeated section is the default of one of its tables.
+        if let Some(host) = defaults.get_mut("host") {
+            *host = serde_json::to_value(Host::default()).unwrap_or_default();
+        }
+        if let Some(token) = defaults.pointer_mut("/admin/token") {
+            *token = serde_json::to_value(Token::default()).unwrap_or_default();
+        }
+        if let Some(component) = defaults.get_mut("component") {
+            *component = serde_json::to_value(Component::default()).unwrap_or_default();
+        }
+        let mut walk = SchemaWalk {
+            definitions: schema.get("$defs"),
+            sections: Vec::new(),
+        };
+        let top = SectionContext {
+            path: String::new(),
+            repeated: false,
+            reload: is_reloaded(&schema).unwrap_or_default(),
+        };
+        walk.section(top, &schema, &defaults);
+        Self {
+            sections: walk.sections,
+        }
+    }
+
+    /// The sections in order, the top of the file first.
+    pub fn sections(&self) -> &[Section] {
+        &self.sections
+    }
+
+    /// All keys.
+    pub fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.sections.iter().flat_map(|section| &section.keys)
+    }
+
+    pub(crate) fn entry(&self, path: &str) -> Option<Entry<'_>> {
+        let section = self.sections.iter().find(|section| section.path == path);
+        let key = || self.keys().find(|key| key.path == path).map(Entry::Key);
+        section.map(Entry::Section).or_else(key)
+    }
+
+    /// Whether a path leads into a repeated section, whose keys have no variable of their own.
+    pub(crate) fn is_repeated(&self, path: &str) -> bool {
+        let within = |section: &Section| {
+            let rest = path.strip_prefix(&section.path);
+            section.repeated && rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+        };
+        self.sections.iter().any(within)
+    }
+}
+
+impl Default for Keys {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+// === impl Section ===
+
+impl Section {
+    /// Its TOML header; empty for the top level.
+    pub fn heading(&self) -> String {
+        match (self.path.as_str(), self.repeated) {
+            ("", _) => String::new(),
+            (path, true) => format!("[[{path}]]"),
+            (path, false) => format!("[{path}]"),
+        }
+    }
+}
+
+// === impl Key ===
+
+impl Key {
+    /// The variable that overrides it.
+    pub fn variable(&self) -> String {
+        format!("ROOKERY_{}", self.path.to_uppercase().replace('.', "_"))
+    }
+
+    /// The default in TOML syntax; `None` for a key without a default.
+    pub fn default_text(&self) -> Option<String> {
+        let none = self.default.is_null() || self.default.as_str() == Some("");
+        (!none).then(|| written(&self.default))
+    }
+
+    /// Whether its value must be hidden.
+    pub(crate) fn is_secret(&self) -> bool {
+        ["secret", "sha256", "urls"].contains(&self.name.as_str())
+    }
+
+    /// Replaces an error message that may quote a secret value.
+    pub(crate) fn without_secret(&self, text: String) -> String {
+        if self.is_secret() {
+            format!("expected {}, found something else", self.kind.expected())
+        } else {
+            text
+        }
+    }
+}
+
+/// Quotes a value for an error message, but hides URLs that contain a password.
+pub(crate) fn shown(text: &str) -> String {
+    match text.split_once("://") {
+        Some((scheme, rest)) if rest.contains('@') => format!("an address of {scheme}"),
+        _ => format!("\"{text}\""),
+    }
+}
+
+/// Formats a value as TOML. For the types that defaults use, JSON syntax is valid TOML.
+pub(crate) fn written(value: &Value) -> String {
+    match value {
+        Value::Array(items) => {
+            let items: Vec<String> = items.iter().map(written).collect();
+            format!("[{}]", items.join(", "))
+        }
+        other => other.to_string(),
+    }
+}
+
+// === impl Kind ===
+
+impl Kind {
+    /// Describes the expected value for an error message.
+    pub fn expected(&self) -> String {
+        match self {
+            Self::Text => "text in quotes".to_owned(),
+            Self::Whole => "a whole number that is not negative".to_owned(),
+            Self::Switch => "true or false".to_owned(),
+            Self::Choice(words) => {
+                let words: Vec<String> = words.iter().map(|word| format!("\"{word}\"")).collect();
+                words.join(" or ")
+            }
+            Self::List(_) => "a list in brackets".to_owned(),
+        }
+    }
+
+    /// A value of this kind, as the file writes it, for a key that has no default.
+    pub fn placeholder(&self) -> String {
+        match self {
+            Self::Text => "\"\"".to_owned(),
+            Self::Whole => "0".to_owned(),
+            Self::Switch => "true".to_owned(),
+            Self::Choice(words) => format!("{:?}", words.first().map_or("", String::as_str)),
+            Self::List(_) => "[]".to_owned(),
+        }
+    }
+
+    fn of(schema: &Value, walk: &SchemaWalk<'_>) -> Self {
+        let schema = walk.resolve(schema);
+        if let Some(words) = words(schema) {
+            return Self::Choice(words);
+        }
+        let kind = schema.get("type");
+        // An optional value has the types `[its type, "null"]`.
+        let kind = kind.and_then(|kind| kind.get(0).unwrap_or(kind).as_str());
+        match kind {
+            Some("integer") => Self::Whole,
+            Some("boolean") => Self::Switch,
+            Some("array") => {
+                let item = schema
+                    .get("items")
+                    .map_or(Self::Text, |item| Self::of(item, walk));
+                Self::List(Box::new(item))
+            }
+            _ => Self::Text,
+        }
+    }
+}
+
+/// The values of an enum schema, in either `enum` or `oneOf` form.
+fn words(schema: &Value) -> Option<Vec<String>> {
+    if let Some(words) = schema.get("enum").and_then(Value::as_array) {
+        return words
+            .iter()
+            .map(|word| word.as_str().map(str::to_owned))
+            .collect();
+    }
+    let one_of = schema.get("oneOf").and_then(Value::as_array)?;
+    let word = |choice: &Value| {
+        choice
+            .get("const")
+            .and_then(Value::as_str)
+            .map(str::to_owned)
+    };
+    one_of.iter().map(word).collect()
+}
+
+/// The state of a schema traversal.
+struct SchemaWalk<'a> {
+    definitions: Option<&'a Value>,
+    sections: Vec<Section>,
+}
+
+/// A section's path, and the properties that its keys inherit.
+struct SectionContext {
+    path: String,
+    repeated: bool,
+    reload: bool,
+}
+
+// === impl SchemaWalk ===
+
+impl<'a> SchemaWalk<'a> {
+    fn section(&mut self, at: SectionContext, schema: &'a Value, defaults: &Value) {
+        let place = self.sections.len();
+        let mut section = Section {
+            text: text(schema),
+            keys: Vec::new(),
+            repeated: at.repeated,
+            reload: at.reload,
+            path: at.path,
+        };
+        self.sections.push(section.clone());
+        let properties = schema
+            .get("properties")
+            .and_then(Value::as_object)
+            .into_iter()
+            .flatten();
+        let mut tables = Vec::new();
+        for (name, property) in properties {
+            let default = defaults.get(name).unwrap_or(&Value::Null);
+            let path = join(&section.path, name);
+            let target = self.resolve(property);
+            let items = target.get("items").map(|items| self.resolve(items));
+            let items = items.filter(|items| items.get("properties").is_some());
+            // Precedence: the key's annotation, then its type's, then the enclosing section's.
+            let own = is_reloaded(property).or_else(|| is_reloaded(items.unwrap_or(target)));
+            let reload = own.unwrap_or(section.reload);
+            let place = |repeated| SectionContext {
+                path: path.clone(),
+                repeated,
+                reload,
+            };
+            match items {
+                Some(items) => tables.push((place(true), items, default)),
+                None if target.get("properties").is_some() => {
+                    tables.push((place(false), target, default));
+                }
+                None => section.keys.push(Key {
+                    reload,
+                    kind: Kind::of(property, self),
+                    text: text(property),
+                    default: default.clone(),
+                    name: name.clone(),
+                    path,
+                }),
+            }
+        }
+        // A section's keys come before its subtables, as in the file.
+        if let Some(stored) = self.sections.get_mut(place) {
+            *stored = section;
+        }
+        for (place, schema, default) in tables {
+            self.section(place, schema, default);
+        }
+    }
+
+    /// Follows a reference to a definition.
+    fn resolve<'b>(&self, schema: &'b Value) -> &'b Value
+    where
+        'a: 'b,
+    {
+        let target = schema.get("$ref").and_then(Value::as_str);
+        let name = target.and_then(|target| target.strip_prefix("#/$defs/"));
+        let found = name.and_then(|name| self.definitions.and_then(|all| all.get(name)));
+        found.unwrap_or(schema)
+    }
+}
+
+/// The schema's own `x-reload` annotation.
+fn is_reloaded(schema: &Value) -> Option<bool> {
+    schema.get("x-reload").and_then(Value::as_bool)
+}
+
+/// The schema's description, on one line.
+fn text(schema: &Value) -> String {
+    let text = schema
+        .get("description")
+        .and_then(Value::as_str)
+        .unwrap_or_default();
+    text.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+pub(crate) fn join(section: &str, name: &str) -> String {
+    if section.is_empty() {
+        name.to_owned()
+    } else {
+        format!("{section}.{name}")
+    }
+}

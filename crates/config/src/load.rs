@@ -1,0 +1,236 @@
+//! Loads the configuration: the file, then environment overrides, then validation across keys.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use crate::keys::{Key, Keys};
+use crate::problem::{Origin, Problem, Problems};
+use crate::sections::Config;
+use crate::{check, environment, file};
+use crate::text;
+
+/// Where the configuration comes from.
+#[derive(Clone, Default)]
+pub struct Sources {
+    /// The file given by `--config` or `ROOKERY_CONFIG`.
+    pub file: Option<PathBuf>,
+    /// All environment variables.
+    pub variables: Vec<(String, String)>,
+}
+
+/// A validated configuration.
+#[derive(Clone, Debug)]
+pub struct Loaded {
+    /// The settings.
+    pub config: Config,
+    /// The file that was read, if any.
+    pub file: Option<PathBuf>,
+    /// Whether the file was empty.
+    pub is_empty: bool,
+    /// The sources, for reloading from the same file.
+    pub sources: Sources,
+}
+
+/// A configuration being assembled.
+#[derive(Debug, Default)]
+pub(crate) struct Draft {
+    /// The valid settings read so far.
+    pub(crate) table: toml::Table,
+    /// The origin of each setting, by path. Paths in repeated sections include the index: `host.0.name`.
+    pub(crate) origins: BTreeMap<String, Origin>,
+    pub(crate) problems: Vec<Problem>,
+}
+
+/// The file that is read by default, if it exists.
+const DEFAULT_FILE: &str = "rookery.toml";
+
+/// Reads and checks the configuration.
+///
+/// If no file is given, `rookery.toml` in the working directory is read if it exists.
+///
+/// # Errors
+/// All problems at once.
+pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
+    let file = sources.file();
+    let (name, text) = match &file {
+        Some(path) => {
+            let text = read_file(path).map_err(|problem| Problems(vec![problem]))?;
+            (path.display().to_string(), text)
+        }
+        None => Default::default(),
+    };
+    let variables = sources.variables.clone();
+    Ok(Loaded {
+        config: parse(&name, &text, &variables)?,
+        is_empty: text.trim().is_empty(),
+        sources: Sources {
+            file: file.clone(),
+            variables,
+        },
+        file,
+    })
+}
+
+/// Parses the text of the file `name`, applies environment overrides, and validates the result.
+///
+/// # Errors
+/// All problems at once.
+pub fn parse(name: &str, text: &str, variables: &[(String, String)]) -> Result<Config, Problems> {
+    let keys = Keys::new();
+    let mut draft = Draft::default();
+    file::read(&keys, name, text, &mut draft);
+    environment::read(&keys, variables, &mut draft);
+    draft.finish()
+}
+
+fn read_file(path: &Path) -> Result<String, Problem> {
+    let problem = |origin, text| Problem {
+        origin,
+        key: String::new(),
+        text,
+    };
+    let file = path.display().to_string();
+    let bytes = std::fs::read(path).map_err(|error| {
+        let text = format!("cannot read the configuration {file}: {error}");
+        problem(Origin::Default, text)
+    })?;
+    text::decode(&bytes, None).map_err(|error| {
+        let line = error.line();
+        let text = "this line is not in UTF-8; save the file as UTF-8".to_owned();
+        problem(Origin::Line { file, line }, text)
+    })
+}
+
+/// Validates a configuration that was not read from a single file.
+///
+/// # Errors
+/// All problems at once.
+pub fn validate(config: &Config) -> Result<(), Problems> {
+    let problem = |(path, text): (String, String)| Problem {
+        origin: Origin::Default,
+        key: named(&path),
+        text,
+    };
+    let problems: Vec<_> = check::check(config).into_iter().map(problem).collect();
+    if problems.is_empty() {
+        Ok(())
+    } else {
+        Err(Problems(problems))
+    }
+}
+
+// === impl Sources ===
+
+impl Sources {
+    /// The file that is read, if there is one.
+    pub fn file(&self) -> Option<PathBuf> {
+        let usual = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
+        self.file.clone().or_else(usual)
+    }
+}
+
+impl fmt::Debug for Sources {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        // Variables may hold secrets.
+        let file = &self.file;
+        f.debug_struct("Sources")
+            .field("file", file)
+            .finish_non_exhaustive()
+    }
+}
+
+// === impl Draft ===
+
+impl Draft {
+    pub(crate) fn problem(&mut self, origin: Origin, key: &str, text: String) {
+        self.problems.push(Problem {
+            origin,
+            key: key.to_owned(),
+            text,
+        });
+    }
+
+    fn finish(mut self) -> Result<Config, Problems> {
+        let config = match self.table.clone().try_into::<Config>() {
+            Ok(config) => config,
+            Err(error) if self.problems.is_empty() => {
+                self.problem(Origin::Default, "", error.message().to_owned());
+                return Err(Problems(self.problems));
+            }
+            Err(_) => return Err(Problems(self.problems)),
+        };
+        for (path, text) in check::check(&config) {
+            let origin = self.origin(&path);
+            self.problem(origin, &named(&path), text);
+        }
+        self.problems.sort();
+        if self.problems.is_empty() {
+            Ok(config)
+        } else {
+            Err(Problems(self.problems))
+        }
+    }
+
+    /// The origin of a setting, or of its nearest ancestor that has one.
+    fn origin(&self, path: &str) -> Origin {
+        let mut path = path;
+        loop {
+            match (self.origins.get(path), path.rsplit_once('.')) {
+                (Some(origin), _) => return origin.clone(),
+                (None, Some((parent, _))) => path = parent,
+                (None, None) => return Origin::Default,
+            }
+        }
+    }
+}
+
+/// Checks that the owning crate accepts the value, by deserialising a configuration with only this key set.
+pub(crate) fn understood(
+    keys: &Keys,
+    key: &Key,
+    value: toml::Value,
+) -> Result<toml::Value, String> {
+    let Some(table) = alone(keys, &key.path, value.clone()).as_table().cloned() else {
+        return Ok(value);
+    };
+    match table.try_into::<Config>() {
+        Ok(_) => Ok(value),
+        Err(error) => {
+            let like = key
+                .default_text()
+                .map(|text| format!("; the default is {text}"));
+            Err(format!(
+                "{value}: {}{}",
+                error.message(),
+                like.unwrap_or_default()
+            ))
+        }
+    }
+}
+
+/// Removes the indices of repeated sections from a path.
+fn named(path: &str) -> String {
+    let names = path
+        .split('.')
+        .filter(|name| name.parse::<usize>().is_err());
+    names.collect::<Vec<_>>().join(".")
+}
+
+/// A configuration that holds one setting.
+fn alone(keys: &Keys, path: &str, value: toml::Value) -> toml::Value {
+    let Some((parent, name)) = path.rsplit_once('.') else {
+        return toml::Value::Table([(path.to_owned(), value)].into_iter().collect());
+    };
+    let table = toml::Value::Table([(name.to_owned(), value)].into_iter().collect());
+    let repeated = keys
+        .sections()
+        .iter()
+        .any(|section| section.repeated && section.path == parent);
+    let value = if repeated {
+        toml::Value::Array(vec![table])
+    } else {
+        table
+    };
+    alone(keys, parent, value)
+}

@@ -1,0 +1,250 @@
+//! The configuration structs. Their doc comments are the text of the reference.
+//!
+//! `#[schemars(extend("x-reload" = true))]` marks a key, or all keys of a table, as reloadable.
+//! A reloadable key needs a listener in `run/` (`RunningSettings::on_change`). All other keys need a restart.
+
+use std::path::PathBuf;
+
+pub use rookery_component::Component;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// Everything that can be configured.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Config {
+    /// The directory for all of the server's data: accounts, messages, secrets, the development certificate. It is
+    /// created at the first start, readable only by the server's user. Like every path, it is relative to the
+    /// working directory.
+    pub data_dir: PathBuf,
+    /// The hosts.
+    pub host: Vec<Host>,
+    /// The components.
+    pub component: Vec<Component>,
+    /// The listeners.
+    pub listener: Listeners,
+    /// Federation.
+    pub federation: rookery_s2s::Federation,
+    /// The certificates.
+    pub tls: rookery_tls::Config,
+    /// Automatic certificates.
+    pub acme: rookery_acme::AcmeConfig,
+    /// The store.
+    pub store: Store,
+    /// Clustering.
+    pub cluster: rookery_cluster::Config,
+    /// The log.
+    pub log: rookery_telemetry::LogConfig,
+    /// The traces.
+    pub tracing: rookery_telemetry::TracingConfig,
+    /// The runtime.
+    pub runtime: Runtime,
+    /// Shutdown.
+    pub shutdown: Shutdown,
+    /// The administration.
+    pub admin: rookery_admin::Config,
+    /// Authentication.
+    pub auth: rookery_auth::Config,
+    /// Connection limits.
+    pub limits: rookery_c2s::Limits,
+    /// The streams.
+    pub stream: rookery_stream::Config,
+    /// The sessions.
+    pub session: rookery_session::Config,
+    /// Stanza routing for accounts.
+    pub router: rookery_accounts::Config,
+    /// The rooms.
+    pub muc: rookery_muc::Config,
+    /// The pubsub service.
+    pub pubsub: rookery_pubsub::Config,
+    /// The features.
+    pub features: rookery_features::Config,
+    /// The archives.
+    pub archive: rookery_features::archive::Config,
+    /// File uploads.
+    pub uploads: rookery_files::Config,
+}
+
+/// `[[host]]`: a served domain. Add one table per host, each with its own certificate and
+/// options. `ROOKERY_HOST=a.example,b.example` names the hosts from the environment; a host that has a
+/// table in the file keeps its settings.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Host {
+    /// The domain part of its accounts' JIDs.
+    pub name: String,
+    /// Whether in-band registration (XEP-0077) is open to anyone; `[features.registration]` sets its limits.
+    /// If it is off, create accounts with `rookery user add`.
+    pub registration: bool,
+    /// Whether people invited by a user of this host may register (XEP-0445), even if `registration` is
+    /// off. `[features.invitations]` configures invitations.
+    pub invitations: bool,
+    /// Whether logged-in users can search for each other by the name, nickname and email address in their
+    /// vCards (XEP-0055).
+    pub user_search: bool,
+    /// Whether accounts may have privacy lists (XEP-0016), for old clients. Blocking (XEP-0191) is always
+    /// available. Existing lists still apply after this is turned off.
+    pub privacy_lists: bool,
+    /// Whether messages of this host's accounts are archived (XEP-0313). Default: the value in `[archive]`.
+    pub archive: Option<bool>,
+    /// How many days messages of this host's accounts are kept. Default: the value in `[archive]`.
+    #[schemars(extend("x-reload" = true))]
+    pub archive_max_age_days: Option<u32>,
+    /// Maximum number of messages in one archive of this host. Default: the value in `[archive]`.
+    #[schemars(extend("x-reload" = true))]
+    pub archive_max_messages: Option<usize>,
+    /// URIs of outage status documents for this host, ideally on another machine. Clients cache
+    /// the URIs and check them when they cannot connect (XEP-0455).
+    pub outages: Vec<String>,
+    /// The certificate.
+    pub tls: rookery_tls::HostConfig,
+    /// Authentication methods.
+    pub auth: rookery_auth::HostConfig,
+    /// Contact addresses.
+    pub contact: Contact,
+}
+
+/// `[host.contact]`: contact addresses of the host's operators, as URIs such as
+/// `mailto:abuse@example.org` or `xmpp:admin@example.org`. Clients and other operators can ask for them
+/// (XEP-0157).
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Contact {
+    /// Where to report abuse.
+    pub abuse: Vec<String>,
+    /// The server's administrators.
+    pub admin: Vec<String>,
+    /// Where to send feedback.
+    pub feedback: Vec<String>,
+    /// The sales contact.
+    pub sales: Vec<String>,
+    /// Where to report security problems.
+    pub security: Vec<String>,
+    /// The service's status page.
+    pub status: Vec<String>,
+    /// User support.
+    pub support: Vec<String>,
+}
+
+/// Where the server listens.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Listeners {
+    /// STARTTLS.
+    pub c2s: rookery_c2s::StartTlsListener,
+    /// Direct TLS.
+    pub c2s_tls: rookery_c2s::DirectTlsListener,
+    /// Components.
+    pub component: rookery_component::Listener,
+    /// HTTP for clients.
+    pub http: rookery_web::HttpListener,
+    /// The file transfer proxy.
+    pub relay: rookery_relay::Config,
+    /// HTTP for operators.
+    pub ops: rookery_web::OpsListener,
+}
+
+/// `[store]`: where accounts, rosters and messages are kept.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Store {
+    /// `embedded`: in files in `data_dir`, for one node. `redis`: in Redis.
+    pub kind: StoreKind,
+    /// The embedded store.
+    pub embedded: rookery_storage_embedded::Config,
+    /// The message log.
+    pub log: rookery_storage_embedded::LogConfig,
+    /// Redis.
+    pub redis: rookery_storage_redis::Config,
+}
+
+/// The storage backend.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum StoreKind {
+    /// In files in `data_dir`.
+    #[default]
+    Embedded,
+    /// In Redis.
+    Redis,
+}
+
+/// `[runtime]`: the threads.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Runtime {
+    /// Number of threads for connections and sessions; 0 means one per CPU.
+    pub arbiters: usize,
+    /// Number of threads for everything else: the store, password hashing, HTTP; 0 means one per
+    /// CPU, and at least two.
+    pub control_threads: usize,
+}
+
+/// `[shutdown]`: graceful shutdown after SIGTERM or SIGINT. A second signal stops the server at once.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-reload" = true))]
+pub struct Shutdown {
+    /// For how many seconds new clients are still accepted after the signal, up to 300. Load balancers and Kubernetes
+    /// keep sending clients until they notice that the server is not ready; set this to the time they need. Applies
+    /// only if `/readyz` was requested within the last minute.
+    pub grace_seconds: u64,
+    /// How many seconds shutdown may take after the grace period, to disconnect clients and save state.
+    pub timeout_seconds: u64,
+}
+
+// === impl Config ===
+
+impl Default for Config {
+    fn default() -> Self {
+        let host = Host {
+            name: "localhost".to_owned(),
+            ..Host::default()
+        };
+        Self {
+            data_dir: PathBuf::from("rookery-data"),
+            host: vec![host],
+            component: Vec::new(),
+            listener: Listeners::default(),
+            federation: rookery_s2s::Federation::default(),
+            tls: rookery_tls::Config::default(),
+            acme: rookery_acme::AcmeConfig::default(),
+            store: Store::default(),
+            cluster: rookery_cluster::Config::default(),
+            log: rookery_telemetry::LogConfig::default(),
+            tracing: rookery_telemetry::TracingConfig::default(),
+            runtime: Runtime::default(),
+            shutdown: Shutdown::default(),
+            admin: rookery_admin::Config::default(),
+            auth: rookery_auth::Config::default(),
+            limits: rookery_c2s::Limits::default(),
+            stream: rookery_stream::Config::default(),
+            session: rookery_session::Config::default(),
+            router: rookery_accounts::Config::default(),
+            muc: rookery_muc::Config::default(),
+            pubsub: rookery_pubsub::Config::default(),
+            features: rookery_features::Config::default(),
+            archive: rookery_features::archive::Config::default(),
+            uploads: rookery_files::Config::default(),
+        }
+    }
+}
+
+impl Config {
+    /// The path of the administration socket, which `rookery user` and other commands use.
+    pub fn admin_socket(&self) -> PathBuf {
+        let configured = self.admin.socket.clone();
+        configured.unwrap_or_else(|| self.data_dir.join("admin.sock"))
+    }
+}
+
+// === impl Shutdown ===
+
+impl Default for Shutdown {
+    fn default() -> Self {
+        Self {
+            grace_seconds: 5,
+            timeout_seconds: 20,
+        }
+    }
+}

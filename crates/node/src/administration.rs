@@ -1,0 +1,120 @@
+//! Implements cluster administration on top of the local node.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use rookery_admin::Nodes;
+use rookery_admin::cluster::{Cluster, Node, State};
+use rookery_cluster::{Node as ClusterNode, NodeProgress, PeerSessions, ProposeError};
+use rookery_routing::{Answer, Command, Member, MemberId, MemberState};
+use rookery_web::Health;
+use tokio::time::timeout;
+
+/// How long the cluster may take to remove a node from the voters.
+const REMOVAL_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Cluster administration through this node.
+#[derive(Debug)]
+pub(crate) struct ClusterAdmin {
+    pub(crate) node: Arc<ClusterNode>,
+    pub(crate) health: Health,
+    pub(crate) peer_sessions: PeerSessions,
+}
+
+#[async_trait]
+impl Nodes for ClusterAdmin {
+    async fn look(&self) -> Cluster {
+        let node = &self.node;
+        let shut = self.health.closed_gates();
+        node.report_closed_gates(shut.clone());
+        let progress = node.survey().await;
+        let table = Arc::clone(node.table());
+        let counted = tokio::task::spawn_blocking(move || table.session_counts());
+        let sessions = counted.await.unwrap_or_default();
+        let voters = node.voters();
+        let seen = |(id, member): (MemberId, &Member)| {
+            let run = member.run.map(|run| run.run_id);
+            let sessions = run.and_then(|run| sessions.get(&run));
+            let progress = progress.get(&id);
+            let applied = progress.map(|progress| progress.applied);
+            Node {
+                id: id.0,
+                address: member.address.to_string(),
+                state: state(member, progress),
+                shut: progress
+                    .map(|it| it.closed_gates.clone())
+                    .unwrap_or_default(),
+                votes: voters.contains(&id),
+                applied,
+                sessions: sessions.copied().unwrap_or_default(),
+                leaving: progress.map_or(0, |progress| progress.leaving),
+            }
+        };
+        let members = node.table().members();
+        Cluster {
+            id: node.cluster().to_owned(),
+            seen_by: node.id().0,
+            leader: node.leader().filter(|_| node.is_led()).map(|id| id.0),
+            term: node.term(),
+            last_entry: progress
+                .values()
+                .map(|it| it.last)
+                .max()
+                .unwrap_or_default(),
+            shut,
+            nodes: members.iter().map(seen).collect(),
+        }
+    }
+
+    async fn drain(&self, node: u64) -> Result<(), String> {
+        done(self.node.propose(&Command::Drain(MemberId(node))).await)
+    }
+
+    async fn undrain(&self, node: u64) -> Result<(), String> {
+        done(self.node.propose(&Command::Serve(MemberId(node))).await)
+    }
+
+    async fn rebalance(&self, node: u64, rate: u32, min_age: u32) -> Result<(), String> {
+        let told = self
+            .peer_sessions
+            .have_rebalance(MemberId(node), rate, min_age);
+        told.await
+            .map_err(|status| format!("node {node}: {}", status.message()))
+    }
+
+    async fn remove(&self, node: u64) -> Result<(), String> {
+        let removed = timeout(REMOVAL_TIMEOUT, self.node.remove(MemberId(node))).await;
+        let removed = removed.map_err(|_| {
+            format!("timed out removing node {node} from the voters: see `rookery raft status`")
+        })?;
+        removed.map_err(|error| error.to_string())
+    }
+
+    async fn lead(&self, node: u64) -> Result<(), String> {
+        let led = self.node.have_lead(MemberId(node)).await;
+        led.map_err(|error| error.to_string())
+    }
+}
+
+fn state(member: &Member, progress: Option<&NodeProgress>) -> State {
+    match (member.standing, progress) {
+        _ if member.run.is_none() => State::Down,
+        (_, None) => State::Silent,
+        (MemberState::Joining, _) => State::Joining,
+        (MemberState::Draining, _) => State::Draining,
+        (MemberState::Serving, Some(progress)) if progress.stopping => State::Draining,
+        (MemberState::Serving, Some(progress)) if progress.closed_gates.is_empty() => {
+            State::Serving
+        }
+        (MemberState::Serving, Some(_)) => State::NotReady,
+    }
+}
+
+fn done(answer: Result<Answer, ProposeError>) -> Result<(), String> {
+    match answer {
+        Ok(Answer::Refused(refusal)) => Err(refusal.to_string()),
+        Ok(_) => Ok(()),
+        Err(error) => Err(error.to_string()),
+    }
+}

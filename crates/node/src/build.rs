@@ -1,0 +1,29 @@
+//! Build information: version, revision and compiler.
+
+use rookery_telemetry::Registry;
+
+/// The version.
+pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The revision of the source, or `unknown`.
+pub const REVISION: &str = env!("BUILD_REVISION");
+/// The compiler.
+pub const COMPILER: &str = env!("BUILD_RUSTC_VERSION");
+
+/// The line that `rookery version` prints.
+pub fn line() -> String {
+    format!("rookery {VERSION} (revision {REVISION}, {COMPILER})")
+}
+
+/// Registers the `build_info` metric.
+pub(crate) fn register(registry: &Registry) {
+    let labels = [
+        ("version", VERSION),
+        ("revision", REVISION),
+        ("rustc", COMPILER),
+    ];
+    registry.info(
+        "build_info",
+        "Version, revision and compiler of the running binary.",
+        &labels,
+    );
+}

@@ -1,0 +1,138 @@
+//! Loads the configured certificates, or a development certificate.
+
+use std::slice;
+use std::sync::Arc;
+
+use rookery_lifecycle::Clock;
+use rookery_telemetry::Registry;
+use rookery_tls::{
+    CertificateStore, Finding, HostConfig, NodeTls, ascii, ensure_development_certificate,
+    uncovered_services,
+};
+
+use crate::accounts::prepared;
+use crate::directory::DataDirectory;
+use crate::error::StartError;
+use crate::{acme, federation};
+use rookery_config::Config;
+
+/// Loads the certificates of all hosts. A host for which none is configured gets one for development.
+pub(crate) fn load(
+    config: &Config,
+    directory: &DataDirectory,
+    clock: &Clock,
+    registry: &Registry,
+) -> Result<Arc<CertificateStore>, StartError> {
+    let (tls, hosts) = files(config, directory, clock)?;
+    if config.tls.certificate != tls.certificate && !config.acme.enabled {
+        tracing::warn!(
+            hosts = without(&hosts).join(","),
+            ca = %directory.tls().join("ca.pem").display(),
+            "no certificate is configured: using a development certificate, which clients accept only if they \
+             trust its CA; set tls.certificate and tls.key"
+        );
+    }
+    let store = CertificateStore::load(&tls, &hosts, clock.clone(), registry)?;
+    Ok(store)
+}
+
+/// Switches to the certificate files of a reloaded configuration. The caller has validated them.
+pub(crate) fn change(
+    store: &CertificateStore,
+    config: &Config,
+    directory: &DataDirectory,
+    clock: &Clock,
+) {
+    let changed =
+        files(config, directory, clock).and_then(|(tls, hosts)| Ok(store.configure(&tls, &hosts)?));
+    if let Err(error) = changed {
+        tracing::error!(%error, "cannot reload the certificates; keeping the current ones");
+    }
+}
+
+/// The files with the certificates of all hosts.
+fn files(
+    config: &Config,
+    directory: &DataDirectory,
+    clock: &Clock,
+) -> Result<(rookery_tls::Config, Vec<(String, HostConfig)>), StartError> {
+    let mut tls = config.tls.clone();
+    let hosts = hosts(config);
+    let without = without(&hosts);
+    if tls.certificate.is_none() && !without.is_empty() {
+        let made = ensure_development_certificate(&directory.tls(), &without, clock)?;
+        if config.acme.enabled {
+            rookery_acme::install_placeholder(&directory.tls(), &made)?;
+            let path = rookery_acme::certificate_path(&directory.tls());
+            tls.certificate = Some(path.clone());
+            tls.key = Some(path);
+            return Ok((tls, hosts));
+        }
+        tls.certificate = Some(made.certificate);
+        tls.key = Some(made.key);
+    }
+    Ok((tls, hosts))
+}
+
+/// The hosts that have no certificate of their own.
+fn without(hosts: &[(String, HostConfig)]) -> Vec<String> {
+    let without = hosts.iter().filter(|(_, host)| host.certificate.is_none());
+    without.map(|(name, _)| name.clone()).collect()
+}
+
+/// Whether two configurations differ in their certificate files or hosts.
+pub(crate) fn differ(one: &Config, other: &Config) -> bool {
+    one.tls != other.tls || hosts(one) != hosts(other)
+}
+
+/// Test-loads the configured certificates, and returns anything that clients or other nodes may reject.
+///
+/// # Errors
+/// The first certificate that cannot be used.
+pub fn check(config: &Config) -> Result<Vec<Finding>, StartError> {
+    let hosts = load_all(config)?;
+    let mut findings = rookery_tls::findings(&config.tls, &hosts, &Clock::system())?;
+    if config.federation.is_on() {
+        findings.extend(service_findings(config, &hosts)?);
+    }
+    if config.cluster.listen.is_some() {
+        let nodes = NodeTls::load(&config.cluster.tls)?;
+        findings.extend(nodes.iter().flat_map(NodeTls::findings));
+    }
+    Ok(findings)
+}
+
+/// Warnings about service domains that no certificate names. `configured` are the hosts whose certificate is in the
+/// configuration.
+fn service_findings(
+    config: &Config,
+    configured: &[(String, HostConfig)],
+) -> Result<Vec<Finding>, StartError> {
+    let mut domains = federation::service_domains(config);
+    let ordered = acme::names(config);
+    if !config.acme.enabled || ordered.is_empty() {
+        return Ok(uncovered_services(&config.tls, configured, &domains)?);
+    }
+    domains.retain(|domain| !ordered.contains(&ascii(domain)));
+    let mut findings = Vec::new();
+    for domain in domains {
+        let uncovered = || uncovered_services(&config.tls, configured, slice::from_ref(&domain));
+        if configured.is_empty() || !uncovered()?.is_empty() {
+            findings.push(Finding {
+                is_certain: true,
+                path: rookery_acme::certificate_path(&config.data_dir.join("tls")),
+                text: format!(
+                    "will not name {domain}, so servers that require certificates cannot reach that \
+                     service: add it to acme.names"
+                ),
+            });
+        }
+    }
+    Ok(findings)
+}
+
+fn hosts(config: &Config) -> Vec<(String, HostConfig)> {
+    prepared(config)
+        .map(|(jid, host)| (jid.domain().to_owned(), host.tls.clone()))
+        .collect()
+}

@@ -1,0 +1,106 @@
+//! Sets up the client listeners and their connection limits.
+
+use std::sync::Arc;
+
+use rookery_auth::Authenticator;
+use rookery_c2s::{Clients, Limits};
+use rookery_delivery::{Homes, SessionTransfer};
+use rookery_extension::Features;
+use rookery_lifecycle::Lease;
+use rookery_tls::CertificateStore;
+
+use crate::accounts;
+use crate::context::NodeContext;
+use crate::error::StartError;
+use crate::threads::Arbiters;
+use rookery_config::Config;
+
+/// File descriptors reserved for the store, message log, components, operators and other nodes.
+const RESERVED_FILES: u64 = 512;
+
+/// The dependencies of sessions: account homes, session transfer between nodes, and this node's lease.
+pub(crate) type SessionDependencies = (Arc<dyn Homes>, Option<Arc<dyn SessionTransfer>>, Lease);
+
+// === impl NodeContext ===
+
+impl NodeContext {
+    pub(crate) fn clients(
+        &self,
+        arbiters: &Arbiters,
+        authenticator: Authenticator,
+        certificates: &Arc<CertificateStore>,
+        features: Features,
+        (homes, session_transfer, lease): SessionDependencies,
+    ) -> Result<Clients, StartError> {
+        let for_settings = authenticator.clone();
+        self.settings
+            .on_change(move |config| for_settings.configure(config.auth.clone()));
+        let first = accounts::prepared(&self.config).next();
+        let services = rookery_c2s::Services {
+            arbiters: arbiters.handles(),
+            authenticator,
+            certificates: certificates.clone(),
+            clock: self.clock.clone(),
+            features,
+            homes,
+            session_transfer,
+            lease,
+            hosts: self.hosts.clone(),
+            default_host: first
+                .map(|(jid, _)| jid.domain().to_owned())
+                .unwrap_or_default(),
+            registry: self.registry.clone(),
+            scope: self.scopes.listeners.clone(),
+            drain: self.signal.clone(),
+        };
+        rookery_c2s::listen(settings(&self.config), services)
+            .map_err(|error| self.not_listening(error))
+    }
+}
+
+/// The settings of the client listeners.
+pub(crate) fn settings(config: &Config) -> rookery_c2s::Config {
+    rookery_c2s::Config {
+        starttls: config.listener.c2s.clone(),
+        direct: config.listener.c2s_tls.clone(),
+        limits: limits(config),
+        session: config.session.clone(),
+        stream: config.stream.clone(),
+    }
+}
+
+/// The limit of HTTP client connections: a quarter of all connections, if HTTP is enabled.
+pub(crate) fn http_connections(config: &Config) -> usize {
+    let http = &config.listener.http;
+    if http.address.is_empty() && http.tls_address.is_empty() {
+        0
+    } else {
+        files_for_connections() / 4
+    }
+}
+
+/// The client limits, capped so that connections cannot use up the file descriptors that the store needs.
+fn limits(config: &Config) -> Limits {
+    let mut limits = config.limits.clone();
+    // If the limit is unknown, assume none.
+    let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
+    let possible = files_for_connections() - http_connections(config);
+    if possible < limits.connections {
+        tracing::warn!(
+            files,
+            possible,
+            configured = limits.connections,
+            "the open-file limit is too low for limits.connections, so fewer connections are accepted: raise \
+             the limit of open files (LimitNOFILE= of a systemd service, --ulimit nofile= of a container, ulimit -n)"
+        );
+        limits.connections = possible;
+    }
+    limits
+}
+
+/// How many connections the open-file limit allows. An unknown limit counts as none.
+fn files_for_connections() -> usize {
+    let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
+    let possible = files - RESERVED_FILES.min(files / 2);
+    usize::try_from(possible).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,263 @@
+//! Joins and leaves the cluster, if one is configured.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_accounts::Conflict;
+use rookery_c2s::Listening;
+use rookery_cluster::{
+    AppliedEntry, ClusterError, ClusterHomes, ClusterView, ConflictPolicy, Node, PeerSessions,
+    Secret, Settings,
+};
+use rookery_delivery::{Homes, Nodes, ServiceDirectory};
+use rookery_lifecycle::{Lease, TaskScope};
+use rookery_routing::{Command, Table};
+use rookery_shards::Router;
+use rookery_storage::ClaimStore;
+use rookery_tls::{CertificateStore, NodeTls};
+use rookery_web::State;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::context::NodeContext;
+use crate::drain_metrics::DrainMetrics;
+use crate::error::StartError;
+use crate::handover::Handover;
+use crate::stores::Stores;
+
+/// Capacity of the queue of applied Raft entries that this node must react to. While it is full, the routing
+/// table stops advancing.
+const EVENT_QUEUE_CAPACITY: usize = 4096;
+
+/// Timeout for announcing that this node stops. Otherwise the others detect it themselves.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long a node that a quorum has registered may be unable to serve before it exits. Longer than DNS caches are
+/// stale, since nodes of the previous release find each other by DNS only.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// This node's cluster membership.
+#[derive(Clone, Debug)]
+pub(crate) struct Cluster {
+    /// The node as a member.
+    pub(crate) node: Arc<Node>,
+    /// The placement of homes and sessions across the nodes.
+    view: Arc<ClusterView>,
+    scope: TaskScope,
+}
+
+/// Applied Raft entries that concern this node, in log order.
+pub(crate) type Events = mpsc::Receiver<AppliedEntry>;
+
+/// Starts the node. Events from replaying its Raft log are discarded: they concern earlier runs, and this one has
+/// no sessions yet.
+async fn start(
+    settings: Settings,
+    listener: TcpListener,
+    (applied, events): (mpsc::Sender<AppliedEntry>, &mut Events),
+    scope: &TaskScope,
+) -> Result<Node, ClusterError> {
+    let table = Arc::new(Table::new());
+    let mut start = pin!(Node::start(settings, table, listener, applied, scope));
+    loop {
+        tokio::select! {
+            node = &mut start => return node,
+            Some(_) = events.recv() => {}
+        }
+    }
+}
+
+// === impl Cluster ===
+
+impl Cluster {
+    /// Joins the configured cluster, if any. Returns once this run is registered. Other nodes assign it no work
+    /// before [`serve`](Self::serve).
+    pub(crate) async fn join(
+        context: &NodeContext,
+        stores: &Stores,
+        certificates: &CertificateStore,
+    ) -> Result<Option<(Self, Events)>, StartError> {
+        // Validation has already rejected a cluster whose store cannot be shared.
+        let Some(claims) = stores.claims() else {
+            return Ok(None);
+        };
+        let Some(listen) = context.config.cluster.listen else {
+            if let Some(cluster) = rookery_cluster::cluster_of(&*claims).await {
+                tracing::warn!(
+                    cluster,
+                    "the store belongs to a cluster, but this node is standalone: if other nodes use it, \
+                     messages are lost; set cluster.listen"
+                );
+            }
+            return Ok(None);
+        };
+        context.health.enter(State::Joining);
+        let tls = NodeTls::load(&context.config.cluster.tls)?;
+        if let Some(tls) = &tls {
+            certificates.look_after(tls.clone());
+        }
+        let (applied, mut events) = mpsc::channel(EVENT_QUEUE_CAPACITY);
+        let scope = context.scopes.cluster.clone();
+        let (answer, joined) = oneshot::channel();
+        let (config, registry) = (context.config.clone(), context.registry.clone());
+        let mut settings = settings(context, claims, tls)?;
+        // The node's tasks stay on the runtime that starts it.
+        let join = async move {
+            let bound = bind(listen).await;
+            let node = match bound.map_err(|error| StartError::address(&config, listen, &error)) {
+                Ok((listener, bound)) => {
+                    if settings.address.is_empty() {
+                        settings.address = bound.to_string();
+                    }
+                    let node = start(settings, listener, (applied, &mut events), &scope).await;
+                    node.and_then(|node| {
+                        let view = node.cluster_view(&registry, &scope)?;
+                        Ok((view, node))
+                    })
+                    .map_err(StartError::from)
+                }
+                Err(error) => Err(error),
+            };
+            let cluster = node.map(|(view, node)| {
+                let node = Arc::new(node);
+                let scope = scope.clone();
+                let cluster = Self { node, view, scope };
+                (cluster, events)
+            });
+            // The receiver is gone only during shutdown.
+            drop(answer.send(cluster));
+        };
+        context.scopes.cluster.spawn("join", join)?;
+        let ended = rookery_lifecycle::ScopeClosed::Ended;
+        let (cluster, events) = joined.await.unwrap_or(Err(ended.into()))?;
+        // With a shared secret, a login token issued by one node is valid on all.
+        context.directory.adopt(&cluster.node.secret().0)?;
+        Ok(Some((cluster, events)))
+    }
+
+    /// The other nodes, as the homes of this one see them.
+    pub(crate) fn nodes(&self) -> Arc<dyn Nodes> {
+        self.view.clone()
+    }
+
+    /// This node's lease to serve. A standalone server's lease is unlimited.
+    pub(crate) fn lease(cluster: Option<&Self>) -> Lease {
+        cluster.map_or_else(Lease::unlimited, |it| it.node.lease().clone())
+    }
+
+    /// The directory that is notified when components connect and disconnect.
+    pub(crate) fn attendance(&self) -> Arc<dyn ServiceDirectory> {
+        self.view.clone()
+    }
+
+    /// Connects the local homes to the cluster, and returns the cluster-wide `Homes` for sessions.
+    pub(crate) fn open(
+        &self,
+        router: &Router,
+        events: Events,
+        context: &NodeContext,
+    ) -> Result<Arc<dyn Homes>, StartError> {
+        let handler = Arc::new(router.clone());
+        let services = context.services.clone();
+        self.view.open(handler, services, events, &self.scope)?;
+        let contest = match context.config.router.resource_conflict {
+            Conflict::TerminateOld => ConflictPolicy::Displace,
+            Conflict::DenyNew => ConflictPolicy::Refuse,
+            Conflict::NewResource => ConflictPolicy::Rename,
+        };
+        let (view, shards) = (Arc::clone(&self.view), Arc::new(router.clone()));
+        let scope = context.scopes.accounts.clone();
+        let homes = ClusterHomes::new(view, shards, contest, scope);
+        Ok(Arc::new(homes))
+    }
+
+    /// The other nodes, as the sessions of this one see them.
+    pub(crate) fn peer_sessions(&self) -> PeerSessions {
+        PeerSessions::new(Arc::clone(&self.view))
+    }
+
+    /// Announces to the cluster, if any, that this node serves. From now on sessions can move to and from it.
+    pub(crate) async fn serve(
+        cluster: Option<&Self>,
+        context: &NodeContext,
+        router: &Router,
+        listening: &Listening,
+    ) -> Result<Option<Handover>, StartError> {
+        // A standalone server exports the drain metrics too.
+        let drained = DrainMetrics::of(&context.registry);
+        let Some(cluster) = cluster else {
+            return Ok(None);
+        };
+        cluster.view.admit(listening.local_sessions());
+        context
+            .health
+            .wait()
+            .begin("the cluster to record that this node serves");
+        let served = cluster.node.serve().await;
+        served.map_err(ClusterError::from)?;
+        let handover = Handover {
+            node: Arc::clone(&cluster.node),
+            peer_sessions: cluster.peer_sessions(),
+            router: router.clone(),
+            services: context.services.clone(),
+            listening: listening.clone(),
+            health: context.health.clone(),
+            settings: context.settings.clone(),
+            drained,
+            registry: context.registry.clone(),
+            clock: context.clock.clone(),
+            turn: Arc::default(),
+        };
+        handover.follow(&cluster.scope, &context.signal)?;
+        cluster.view.probe_others(&cluster.scope)?;
+        Ok(Some(handover))
+    }
+
+    /// Announces the end of this run, and leaves the cluster.
+    pub(crate) async fn leave(&self) {
+        // During the drain another node may have left, or have made this one the leader.
+        if self.node.is_led() {
+            self.node.step_down().await;
+        }
+        let down = Command::Down(self.node.run_id());
+        let told = tokio::time::timeout(LEAVE_TIMEOUT, self.node.propose(&down)).await;
+        if !matches!(told, Ok(Ok(_))) {
+            tracing::info!("could not announce this node's shutdown to the cluster");
+        }
+        self.node.stop().await;
+        self.scope.close(Duration::ZERO).await;
+    }
+}
+
+async fn bind(address: SocketAddr) -> std::io::Result<(TcpListener, SocketAddr)> {
+    let listener = TcpListener::bind(address).await?;
+    let bound = listener.local_addr()?;
+    Ok((listener, bound))
+}
+
+/// The node's cluster settings. Without `advertise`, other nodes use its listen address.
+fn settings(
+    context: &NodeContext,
+    claims: Arc<dyn ClaimStore>,
+    tls: Option<NodeTls>,
+) -> Result<Settings, StartError> {
+    let config = &context.config.cluster;
+    Ok(Settings {
+        directory: context.directory.cluster(),
+        address: config.advertise.clone().unwrap_or_default(),
+        peers: config.peers.clone(),
+        bootstrap: config.bootstrap,
+        claims,
+        replaces: config.replaces.clone().filter(|lost| !lost.is_empty()),
+        secret: Secret(context.directory.secret()?),
+        clock: context.clock.clone(),
+        registry: context.registry.clone(),
+        tls,
+        max_voters: config.max_voters.get(),
+        heartbeat: config.heartbeat(),
+        join_timeout: JOIN_TIMEOUT,
+        wait: context.health.wait().clone(),
+    })
+}

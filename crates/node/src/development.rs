@@ -1,0 +1,142 @@
+//! The development server: listens on loopback, creates two accounts, and prints how to connect.
+
+use std::fmt::Write as _;
+use std::io::{self, Write as _};
+use std::net::SocketAddr;
+
+use rookery_admin::{Actor, NewUser, Request, Response, Secret};
+
+use crate::directory::write_private;
+use crate::error::StartError;
+use crate::node::Node;
+use rookery_config::Loaded;
+
+const HOST: &str = "localhost";
+const NAMES: [&str; 2] = ["alice", "bob"];
+/// Characters of a password: 80 bits.
+const LENGTH: usize = 16;
+/// The password alphabet, without easily confused characters.
+const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
+
+/// Whether this is a development server: it has no configuration file, serves `localhost`, and listens on loopback.
+pub(crate) fn is_meant(loaded: &Loaded) -> bool {
+    let listener = &loaded.config.listener;
+    let mut addresses = listener.c2s.address.iter().chain(&listener.c2s_tls.address);
+    let hosts = &loaded.config.host;
+    loaded.file.is_none()
+        && hosts.iter().all(|host| host.name == HOST)
+        && addresses.all(|address| address.ip().is_loopback())
+}
+
+/// Creates the accounts at the first start, and prints connection instructions.
+pub(crate) async fn welcome(node: &Node) -> Result<(), StartError> {
+    let path = node.directory().development_accounts();
+    let accounts = match std::fs::read_to_string(&path) {
+        Ok(accounts) => accounts,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            let accounts = make_accounts(node).await?;
+            write_private(&path, accounts.as_bytes())?;
+            accounts
+        }
+        Err(source) => return Err(StartError::File { path, source }),
+    };
+    let text = text(node, &accounts);
+    let mut out = io::stdout().lock();
+    out.write_all(text.as_bytes())
+        .and_then(|()| out.flush())
+        .map_err(StartError::Output)
+}
+
+/// Creates the missing accounts, and returns one line for each.
+async fn make_accounts(node: &Node) -> Result<String, StartError> {
+    let mut accounts = String::new();
+    for name in NAMES {
+        let (jid, password) = (format!("{name}@{HOST}"), password()?);
+        let user = NewUser {
+            jid: jid.clone(),
+            password: Secret(password.clone()),
+        };
+        let request = Request::AddUser(user);
+        match node.operations().perform(&Actor::local(), request).await {
+            Response::Done => writeln!(accounts, "{jid} {password}").unwrap_or_default(),
+            other => tracing::warn!(jid, ?other, "cannot create a development account"),
+        }
+    }
+    Ok(accounts)
+}
+
+fn password() -> Result<String, StartError> {
+    let mut random = [0; LENGTH];
+    getrandom::fill(&mut random).map_err(StartError::Randomness)?;
+    let letter = |byte: &u8| LETTERS.get(usize::from(*byte) % LETTERS.len());
+    Ok(random
+        .iter()
+        .filter_map(letter)
+        .copied()
+        .map(char::from)
+        .collect())
+}
+
+fn text(node: &Node, accounts: &str) -> String {
+    let config = node.config();
+    let mut text = String::from("\nRookery is ready: a development server on this machine.\n\n");
+    let mut line = |name: &str, value: &str| {
+        writeln!(text, "  {name:<14}{value}").unwrap_or_default();
+    };
+    let mut known = accounts
+        .lines()
+        .filter_map(|account| account.split_once(' '))
+        .peekable();
+    let first = known.peek().copied();
+    for (index, (jid, password)) in known.enumerate() {
+        let name = if index == 0 { "accounts" } else { "" };
+        line(name, &format!("{jid}   password {password}"));
+    }
+    let listening = node.listening();
+    line("STARTTLS", &addresses(&listening.starttls));
+    line("direct TLS", &addresses(&listening.direct));
+    if let Some(address) = node.web().and_then(|web| web.plain.first()) {
+        line("browser", &format!("http://{address}/"));
+    }
+    let authority = node.directory().tls().join("ca.pem");
+    line(
+        "authority",
+        &format!(
+            "{} (the CA certificate; clients have to trust it)",
+            authority.display()
+        ),
+    );
+    if let Some(address) = node.operators().first() {
+        line("metrics", &format!("http://{address}/metrics"));
+    }
+    line("data", &config.data_dir.display().to_string());
+    if let (Some((jid, password)), Some(address)) = (first, listening.starttls.first()) {
+        let (ca, port) = (authority.display(), address.port());
+        let examples = format!(
+            "\nFrom another terminal:\n\n  \
+             echo hello | SSL_CERT_FILE={ca} go-sendxmpp -u {jid} -p {password} -j {address} bob@{HOST}\n  \
+             profanity   and there   /connect {jid} server {ip} port {port} tls trust\n",
+            ip = address.ip(),
+        );
+        text.push_str(&examples);
+    }
+    // Use the name as typed, since the binary may not be on the `PATH`.
+    let program = std::env::args_os()
+        .next()
+        .unwrap_or_else(|| "rookery".into());
+    let program = program.display();
+    let end = format!(
+        "\nCtrl-C ends it. To set up a server for others: {program} config example > rookery.toml\n\n"
+    );
+    text.push_str(&end);
+    text
+}
+
+fn addresses(addresses: &[SocketAddr]) -> String {
+    let addresses: Vec<String> = addresses.iter().map(ToString::to_string).collect();
+    if addresses.is_empty() {
+        "off".to_owned()
+    } else {
+        addresses.join(", ")
+    }
+}

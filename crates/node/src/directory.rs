@@ -1,0 +1,266 @@
+//! The layout of `data_dir`: the store, the secret, saved sessions, and the development certificate and accounts.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use rookery_storage_embedded::{LockError, StoreLock};
+use rustix::process::{Gid, Uid, geteuid};
+use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
+
+use crate::error::StartError;
+
+/// The data directory.
+#[derive(Clone, Debug)]
+pub struct DataDirectory {
+    path: PathBuf,
+}
+
+/// The directory of the message log.
+const MESSAGES: &str = "messages";
+
+/// Bytes of the secret.
+const SECRET: usize = 32;
+
+// === impl DataDirectory ===
+
+impl DataDirectory {
+    /// Creates the directory if it is missing, accessible only to this user.
+    ///
+    /// # Errors
+    /// When it can neither be made nor used.
+    pub fn prepare(path: &Path) -> Result<Self, StartError> {
+        let failed = |source| StartError::Directory {
+            path: path.to_owned(),
+            source,
+        };
+        DirBuilder::new()
+            .recursive(true)
+            .mode(0o700)
+            .create(path)
+            .map_err(failed)?;
+        fs::read_dir(path).map_err(failed)?;
+        Ok(Self {
+            path: path.to_owned(),
+        })
+    }
+
+    /// If running as root, switches to the owner of the directory or of its nearest existing ancestor.
+    ///
+    /// The server could not use files created by root. Threads started afterwards also run as that user.
+    ///
+    /// # Errors
+    /// When the switch fails.
+    pub fn switch_to_owner(path: &Path) -> Result<(), StartError> {
+        // The owner of the secret, if there is one, is the server's user.
+        let secret = path.join("secret");
+        let known = [secret.as_path()].into_iter().chain(path.ancestors());
+        let mut known = known.map(|path| {
+            if path.as_os_str().is_empty() {
+                Path::new(".")
+            } else {
+                path
+            }
+        });
+        let Some(owned) = known.find_map(|path| fs::metadata(path).ok()) else {
+            return Ok(());
+        };
+        let (user, group) = (Uid::from_raw(owned.uid()), Gid::from_raw(owned.gid()));
+        if user.is_root() || !geteuid().is_root() {
+            return Ok(());
+        }
+        let gone_on = set_thread_groups(&[])
+            .and_then(|()| set_thread_res_gid(group, group, group))
+            .and_then(|()| set_thread_res_uid(user, user, user));
+        gone_on.map_err(|error| StartError::Directory {
+            path: path.to_owned(),
+            source: io::Error::other(format!(
+                "it belongs to user {}, and switching to that user failed: {error}",
+                owned.uid()
+            )),
+        })
+    }
+
+    /// Whether root owns the directory.
+    pub fn is_of_root(&self) -> bool {
+        fs::metadata(&self.path).is_ok_and(|owned| owned.uid() == 0)
+    }
+
+    /// Locks the directory against other servers. Two servers sharing it would have the same node identity.
+    ///
+    /// # Errors
+    /// When another server has it.
+    pub(crate) fn lock(&self) -> Result<StoreLock, StartError> {
+        let path = self.path.join("node");
+        StoreLock::take(&path).map_err(|error| match error {
+            LockError::Held(process) => StartError::Occupied(self.path.clone(), process),
+            LockError::File(source) => StartError::File {
+                path: path.with_extension("lock"),
+                source,
+            },
+        })
+    }
+
+    /// The file of the embedded store.
+    pub fn store(&self) -> PathBuf {
+        self.path.join("rookery.sqlite")
+    }
+
+    /// The directory of the message log, made if it is not there.
+    ///
+    /// # Errors
+    /// When it cannot be made.
+    pub fn messages(&self) -> Result<PathBuf, StartError> {
+        let path = self.path.join(MESSAGES);
+        let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
+        match made {
+            Ok(()) => Ok(path),
+            Err(source) => Err(StartError::Directory { path, source }),
+        }
+    }
+
+    /// The directory of the message log below this data directory, if there is one.
+    ///
+    /// # Errors
+    /// When its existence cannot be checked.
+    pub fn find_messages(path: &Path) -> Result<Option<PathBuf>, StartError> {
+        let path = path.join(MESSAGES);
+        match path.try_exists() {
+            Ok(exists) => Ok(exists.then_some(path)),
+            Err(source) => Err(StartError::Directory { path, source }),
+        }
+    }
+
+    /// The default directory for uploads.
+    pub(crate) fn uploads(&self) -> PathBuf {
+        self.path.join("uploads")
+    }
+
+    /// The directory of the Raft log.
+    pub(crate) fn cluster(&self) -> PathBuf {
+        self.path.join("cluster")
+    }
+
+    /// The file with the resumable sessions saved across a restart.
+    pub(crate) fn saved_sessions(&self) -> PathBuf {
+        self.path.join("hibernation")
+    }
+
+    /// The directory of the development certificate.
+    pub(crate) fn tls(&self) -> PathBuf {
+        self.path.join("tls")
+    }
+
+    /// The accounts that a development server made for itself.
+    pub(crate) fn development_accounts(&self) -> PathBuf {
+        self.path.join("development-accounts.txt")
+    }
+
+    /// The server's secret, made at the first start.
+    ///
+    /// # Errors
+    /// When its file cannot be used, or holds something else.
+    pub fn secret(&self) -> Result<[u8; SECRET], StartError> {
+        let path = self.path.join("secret");
+        match fs::read(&path) {
+            Ok(bytes) => bytes.try_into().map_err(|_| StartError::Secret(path)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                let mut secret = [0; SECRET];
+                getrandom::fill(&mut secret).map_err(StartError::Randomness)?;
+                write_private(&path, &secret)?;
+                Ok(secret)
+            }
+            Err(source) => Err(StartError::File { path, source }),
+        }
+    }
+
+    /// Replaces the server's secret with the cluster's.
+    ///
+    /// # Errors
+    /// When its file cannot be used.
+    pub(crate) fn adopt(&self, secret: &[u8; SECRET]) -> Result<(), StartError> {
+        if self.secret()? == *secret {
+            return Ok(());
+        }
+        write_private(&self.path.join("secret"), secret)
+    }
+}
+
+/// Atomically writes a file that only this user can read.
+pub(crate) fn write_private(path: &Path, contents: &[u8]) -> Result<(), StartError> {
+    let new = path.with_extension("new");
+    let write = || -> io::Result<()> {
+        if let Err(error) = fs::remove_file(&new)
+            && error.kind() != io::ErrorKind::NotFound
+        {
+            return Err(error);
+        }
+        let mut file = OpenOptions::new()
+            .write(true)
+            .create_new(true)
+            .mode(0o600)
+            .open(&new)?;
+        file.write_all(contents)?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        // Sync the directory, or a power loss could undo the rename.
+        path.parent()
+            .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    };
+    write().map_err(|source| StartError::File {
+        path: path.to_owned(),
+        source,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn the_secret_is_made_once_and_for_this_user_only() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("data");
+        let data = DataDirectory::prepare(&path).unwrap();
+        let secret = data.secret().unwrap();
+        assert_eq!(
+            DataDirectory::prepare(&path).unwrap().secret().unwrap(),
+            secret
+        );
+        let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+        assert_eq!(mode(&path), 0o700);
+        assert_eq!(mode(&path.join("secret")), 0o600);
+        data.adopt(&[7; SECRET]).unwrap();
+        assert_eq!(data.secret().unwrap(), [7; SECRET]);
+        assert_eq!(mode(&path.join("secret")), 0o600);
+    }
+
+    #[test]
+    fn a_directory_is_that_of_one_server() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDirectory::prepare(directory.path()).unwrap();
+        let lock = data.lock().unwrap();
+        let refused = data.lock().unwrap_err().to_string();
+        assert!(refused.contains("data_dir"), "{refused}");
+        drop(lock);
+        data.lock().unwrap();
+    }
+
+    #[test]
+    fn a_damaged_secret_is_not_used() {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("secret"), "short").unwrap();
+        let data = DataDirectory::prepare(directory.path()).unwrap();
+        assert!(matches!(data.secret(), Err(StartError::Secret(_))));
+    }
+
+    #[test]
+    fn a_file_in_the_place_of_the_directory_is_named() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let error = DataDirectory::prepare(file.path()).unwrap_err().to_string();
+        assert!(error.contains("data_dir") && error.contains(&file.path().display().to_string()));
+    }
+}

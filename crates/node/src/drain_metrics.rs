@@ -1,0 +1,92 @@
+//! Drain metrics.
+
+use std::time::Duration;
+
+use rookery_lifecycle::Clock;
+use rookery_telemetry::{CounterFamily, GaugeFamily, Registry, Seconds, label};
+
+label! {
+    /// When the sessions of a draining node were counted.
+    pub(crate) enum Phase("phase") {
+        /// At the start of the drain, including sessions that were still binding.
+        Initial = "initial",
+        /// Now.
+        Remaining = "remaining",
+    }
+}
+
+label! {
+    /// The outcome for a session of a draining node.
+    pub(crate) enum SessionOutcome("outcome") {
+        /// Moved to another node, where its client can resume it.
+        Moved = "moved",
+        /// It has ended, and its client was told to log in again.
+        Closed = "closed",
+        /// Saved until this node restarts, since no other node serves.
+        Kept = "kept",
+    }
+}
+
+/// The drain metrics.
+#[derive(Clone, Debug)]
+pub(crate) struct DrainMetrics {
+    sessions: GaugeFamily<Phase>,
+    outcomes: CounterFamily<SessionOutcome>,
+    deadline: Seconds,
+}
+
+// === impl DrainMetrics ===
+
+impl DrainMetrics {
+    pub(crate) fn of(registry: &Registry) -> Self {
+        registry.shared(|registry| Self {
+            sessions: registry.gauges("drain_sessions", "Sessions on this node at the start of its drain, and still remaining."),
+            outcomes: registry.counters(
+                "drain_sessions_total",
+                "Sessions of this node that a drain moved, closed or saved.",
+            ),
+            deadline: registry
+                .family::<Seconds, ()>(
+                    "drain_deadline_timestamp_seconds",
+                    "Time at which the drain closes the sessions that have not moved; 0 without a drain.",
+                )
+                .get(())
+                .clone(),
+        })
+    }
+
+    /// Records the start of a drain, with its session count and deadline.
+    pub(crate) fn begin(&self, sessions: usize, within: Duration, clock: &Clock) {
+        let sessions = i64::try_from(sessions).unwrap_or(i64::MAX);
+        self.sessions.of(Phase::Initial).add(sessions);
+        self.sessions.of(Phase::Remaining).set(sessions);
+        let now = Duration::from_millis(clock.unix_millis());
+        self.deadline.set(now + within);
+    }
+
+    /// Records a session that moved to another node.
+    pub(crate) fn moved(&self) {
+        self.outcomes.of(SessionOutcome::Moved).increment();
+        self.sessions.of(Phase::Remaining).add(-1);
+    }
+
+    /// Records the sessions saved for the restart.
+    pub(crate) fn kept(&self, sessions: usize) {
+        let sessions = u64::try_from(sessions).unwrap_or(u64::MAX);
+        self.outcomes.of(SessionOutcome::Kept).add(sessions);
+        self.sessions.of(Phase::Remaining).set(0);
+    }
+
+    /// Records that the node serves again.
+    pub(crate) fn is_over(&self) {
+        self.sessions.of(Phase::Initial).set(0);
+    }
+
+    /// Records the end of the drain, with the number of sessions closed.
+    pub(crate) fn end(&self, closed: usize) {
+        let closed = u64::try_from(closed).unwrap_or(u64::MAX);
+        self.outcomes.of(SessionOutcome::Closed).add(closed);
+        self.sessions.of(Phase::Remaining).set(0);
+        self.deadline.set(Duration::ZERO);
+    }
+}

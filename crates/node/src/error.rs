@@ -1,0 +1,216 @@
+//! Start-up and shutdown errors, worded for operators.
+
+use std::io;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use rookery_admin::TokenError;
+use rookery_auth::AccountError;
+use rookery_cluster::ClusterError;
+use rookery_extension::RegistryError;
+use rookery_lifecycle::{ScopeClosed, Wait};
+use rookery_storage::StoreError;
+use rookery_storage_embedded::OpenError;
+use rookery_storage_redis::OpenError as RedisError;
+use rookery_telemetry::LogError;
+use rookery_tls::CertificateError;
+use rookery_web::{OpsError, SocketError};
+
+use rookery_config::Config;
+
+/// Why a node failed to start or to stop cleanly.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The log cannot be written as configured.
+    #[error(transparent)]
+    Log(#[from] LogError),
+    /// Traces cannot be sent as configured.
+    #[error("tracing.{0}")]
+    Tracing(#[from] rookery_traces::TracingConfigError),
+    /// A certificate cannot be used.
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    /// An administration token entry is invalid.
+    #[error(transparent)]
+    Token(#[from] TokenError),
+    /// The upload store cannot be opened.
+    #[error(transparent)]
+    Files(#[from] rookery_files::OpenError),
+    /// The store cannot be opened.
+    #[error(transparent)]
+    Store(#[from] OpenError),
+    /// The store in Redis cannot be opened.
+    #[error(transparent)]
+    Redis(#[from] RedisError),
+    /// The node cannot take part in its cluster.
+    #[error("cluster: {0}")]
+    Cluster(#[from] ClusterError),
+    /// Messages that an earlier version kept cannot be moved into the message log.
+    #[error("messages of an earlier version cannot be moved into the message log: {0}")]
+    KeptMessages(#[from] StoreError),
+    /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
+    #[error(transparent)]
+    Federation(#[from] rookery_s2s::OpenError),
+    /// An address cannot be listened on.
+    #[error("{key}: {address} {what}")]
+    Address {
+        /// The key that names it.
+        key: &'static str,
+        /// The address.
+        address: SocketAddr,
+        /// The problem and its remedy.
+        what: String,
+    },
+    /// A directory cannot be used.
+    #[error("data_dir: {} cannot be made or used: {source}; choose a directory that this user can write", path.display())]
+    Directory {
+        /// The directory.
+        path: PathBuf,
+        /// The I/O error.
+        source: io::Error,
+    },
+    /// Another server runs with this data directory.
+    #[error("data_dir: {} is in use by {}; stop that server, or give this one a directory of its own", .0.display(), holder(*.1))]
+    Occupied(PathBuf, Option<u32>),
+    /// A file in the data directory cannot be used.
+    #[error("{} cannot be read or written: {source}; check its owner and permissions", path.display())]
+    File {
+        /// The file.
+        path: PathBuf,
+        /// The I/O error.
+        source: io::Error,
+    },
+    /// The server's secret file is damaged.
+    #[error("{} is damaged; restore it, or remove it to have a new one made", .0.display())]
+    Secret(PathBuf),
+    /// The secret of a component cannot be read.
+    #[error("component.{index}.secret_file: {} {what}", path.display())]
+    ComponentSecret {
+        /// Which component, counted from 0.
+        index: usize,
+        /// The file.
+        path: PathBuf,
+        /// The problem.
+        what: String,
+    },
+    /// No random bytes are available.
+    #[error("no random bytes available: {0}")]
+    Randomness(getrandom::Error),
+    /// Two features conflict.
+    #[error(transparent)]
+    Features(#[from] RegistryError),
+    /// The administration socket cannot be made.
+    #[error(transparent)]
+    Admin(#[from] SocketError),
+    /// The administration socket cannot be used.
+    #[error(transparent)]
+    Operators(#[from] OpsError),
+    /// An account for development cannot be made.
+    #[error("cannot create a development account: {0}")]
+    Account(#[from] AccountError),
+    /// A task cannot be started.
+    #[error(transparent)]
+    Scope(#[from] ScopeClosed),
+    /// Threads cannot be started.
+    #[error("threads cannot be started: {0}; check the resource limits of this user")]
+    Threads(io::Error),
+    /// Signals cannot be received.
+    #[error("signals cannot be received: {0}")]
+    Signals(io::Error),
+    /// The development server's instructions cannot be printed.
+    #[error("cannot write the output: {0}")]
+    Output(io::Error),
+    /// The other nodes declared this node dead.
+    #[error(
+        "the other nodes declared this node dead while it was cut off or frozen; it exits so that its \
+         supervisor restarts it"
+    )]
+    GivenUp,
+    /// A new cluster has replaced this node's cluster.
+    #[error(
+        "the cluster of this node lost its majority and was replaced; the node exits, and joins the new cluster \
+         when it restarts"
+    )]
+    Over,
+    /// Shutdown timed out.
+    #[error(
+        "shutdown took longer than shutdown.timeout_seconds{}; some clients were not notified, but no \
+         acknowledged data is lost",
+        .0.as_ref().map(|wait| format!(", {wait}")).unwrap_or_default()
+    )]
+    SlowEnd(Option<Wait>),
+    /// A second signal came.
+    #[error("stopped at once by a second signal; no acknowledged data is lost")]
+    ForcedEnd,
+}
+
+fn holder(process: Option<u32>) -> String {
+    process.map_or_else(
+        || "another process".to_owned(),
+        |id| format!("process {id}"),
+    )
+}
+
+// === impl StartError ===
+
+impl StartError {
+    /// Whether the configuration has to be changed.
+    pub(crate) fn is_configuration(&self) -> bool {
+        matches!(
+            self,
+            Self::Log(_)
+                | Self::Tracing(_)
+                | Self::Certificate(_)
+                | Self::ComponentSecret { .. }
+                | Self::Token(_)
+                | Self::Files(_)
+                | Self::Federation(_)
+                | Self::Redis(RedisError::Config(_) | RedisError::File { .. })
+                | Self::Cluster(
+                    ClusterError::DifferentClusters(..)
+                        | ClusterError::AddressInUse { .. }
+                        | ClusterError::Distrusted(_)
+                        | ClusterError::OtherCluster { .. }
+                        | ClusterError::OtherStore { .. }
+                        | ClusterError::EmptyStore { .. }
+                )
+        )
+    }
+
+    /// The error for a configured address that could not be bound.
+    pub(crate) fn address(config: &Config, address: SocketAddr, error: &io::Error) -> Self {
+        let listeners = [
+            ("listener.c2s.address", &config.listener.c2s.address),
+            ("listener.c2s_tls.address", &config.listener.c2s_tls.address),
+            (
+                "listener.component.address",
+                &config.listener.component.address,
+            ),
+            ("listener.ops.address", &config.listener.ops.address),
+            ("federation.address", &config.federation.address),
+            ("federation.tls_address", &config.federation.tls_address),
+        ];
+        let named = listeners
+            .iter()
+            .find(|(_, addresses)| addresses.contains(&address));
+        let cluster = (config.cluster.listen == Some(address)).then_some("cluster.listen");
+        let what = match error.kind() {
+            io::ErrorKind::AddrInUse => {
+                "is in use by another process; stop it or choose another port".to_owned()
+            }
+            io::ErrorKind::AddrNotAvailable => {
+                "is not an address of this machine; choose one that is".to_owned()
+            }
+            io::ErrorKind::PermissionDenied => {
+                "is not allowed for this user; choose a port above 1023, or grant CAP_NET_BIND_SERVICE"
+                    .to_owned()
+            }
+            _ => format!("cannot be listened on: {error}"),
+        };
+        Self::Address {
+            key: cluster.or(named.map(|(key, _)| *key)).unwrap_or("listener"),
+            address,
+            what,
+        }
+    }
+}

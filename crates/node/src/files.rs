@@ -1,0 +1,199 @@
+//! Sets up file uploads and their public URLs.
+
+use std::net::SocketAddr;
+
+use rookery_extension::Uploads;
+use rookery_features::UploadService;
+use rookery_files::{Files, FilesDependencies};
+use rookery_lifecycle::Clock;
+use rookery_telemetry::Registry;
+use rustix::fs::{Access, access};
+
+use crate::directory::DataDirectory;
+use crate::error::StartError;
+use crate::{accounts, service_names};
+use rookery_config::Config;
+
+/// Whether uploads are accepted. A cluster needs shared storage: other nodes cannot read this one's `data_dir`.
+fn are_taken(config: &Config) -> bool {
+    let uploads = &config.uploads;
+    let is_alone = config.cluster.listen.is_none();
+    let has_place = uploads.directory.is_some() || !uploads.bucket.name.is_empty();
+    uploads.enabled && (is_alone || has_place)
+}
+
+/// Opens the upload store; `None` if uploads are not accepted.
+///
+/// # Errors
+/// When the store cannot be opened.
+pub fn open(
+    config: &Config,
+    directory: &DataDirectory,
+    registry: &Registry,
+) -> Result<Option<Files>, StartError> {
+    open_with_secret(config, directory, &directory.secret()?, registry)
+}
+
+/// As [`open`], for a server that has this secret.
+///
+/// # Errors
+/// When files cannot be kept as configured.
+pub fn open_with_secret(
+    config: &Config,
+    directory: &DataDirectory,
+    secret: &[u8],
+    registry: &Registry,
+) -> Result<Option<Files>, StartError> {
+    if !are_taken(config) {
+        return Ok(None);
+    }
+    let uploads = &config.uploads;
+    let parts = FilesDependencies {
+        usual: directory.uploads(),
+        secret,
+        clock: Clock::system(),
+        registry,
+    };
+    Ok(Some(Files::open(uploads, parts)?))
+}
+
+/// Logs why uploads will not work although they are enabled, and returns the number of warnings. None of this stops
+/// chat.
+pub fn check(config: &Config) -> usize {
+    let Some(problem) = problem(config) else {
+        return 0;
+    };
+    tracing::warn!("users cannot upload files: {problem}");
+    1
+}
+
+fn problem(config: &Config) -> Option<String> {
+    let uploads = &config.uploads;
+    if !uploads.enabled {
+        return None;
+    }
+    if !are_taken(config) {
+        let text = "a cluster needs a place that all nodes share; set uploads.bucket, or uploads.directory with uploads.shared, or \
+                    set uploads.enabled = false";
+        return Some(text.to_owned());
+    }
+    if !uploads.bucket.name.is_empty() {
+        return rookery_files::check_bucket(&uploads.bucket)
+            .err()
+            .map(|error| error.to_string());
+    }
+    let directory = uploads
+        .directory
+        .as_ref()
+        .filter(|directory| directory.exists())?;
+    let error = access(directory, Access::WRITE_OK).err()?;
+    Some(format!(
+        "uploads.directory {} is not writable ({error}); check its owner, its mount options, and ReadWritePaths \
+         under systemd",
+        directory.display()
+    ))
+}
+
+/// The upload service, with a domain for each host that offers uploads.
+pub(crate) fn service(config: &Config) -> UploadService {
+    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+    let hosts: Vec<String> = hosts.collect();
+    let taken = [
+        service_names::rooms(config, &hosts),
+        service_names::pubsub(config, &hosts),
+    ]
+    .concat();
+    let mut domains = service_names::domains(config, &hosts, None, "upload");
+    domains.retain(|domain| {
+        let host = domain.trim_start_matches("upload.");
+        !taken.contains(domain) && of_host(config, host).is_some()
+    });
+    UploadService::new(domains)
+}
+
+/// The upload settings of a host; `None` if recipients could not download the files.
+pub(crate) fn of_host(config: &Config, host: &str) -> Option<Uploads> {
+    let url = url(config, host).filter(|_| are_taken(config))?;
+    Some(Uploads {
+        max_file_bytes: config.uploads.max_file_bytes,
+        url,
+    })
+}
+
+/// The public URL of the HTTP listener: the configured one, else HTTPS on the host, else plain HTTP if the server
+/// is loopback-only.
+fn url(config: &Config, host: &str) -> Option<String> {
+    let http = &config.listener.http;
+    if let Some(url) = &http.url {
+        return Some(url.trim_end_matches('/').to_owned());
+    }
+    if let Some(address) = http.tls_address.first() {
+        return Some(match address.port() {
+            443 => format!("https://{host}"),
+            port => format!("https://{host}:{port}"),
+        });
+    }
+    let plain = http.address.iter().find(|it| it.ip().is_loopback());
+    plain
+        .filter(|_| is_local(config))
+        .map(|address: &SocketAddr| format!("http://{address}"))
+}
+
+/// Whether only this machine reaches the server.
+pub(crate) fn is_local(config: &Config) -> bool {
+    let listener = &config.listener;
+    let mut clients = listener.c2s.address.iter().chain(&listener.c2s_tls.address);
+    clients.all(|address| address.ip().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(change: impl FnOnce(&mut Config)) -> Option<String> {
+        let mut config = Config::default();
+        change(&mut config);
+        Some(of_host(&config, "a.example")?.url)
+    }
+
+    #[test]
+    fn files_are_offered_where_others_can_get_them() {
+        assert_eq!(of(|_| {}).as_deref(), Some("http://127.0.0.1:5280"));
+        let open = |config: &mut Config| {
+            config.listener.c2s.address = vec!["0.0.0.0:5222".parse().unwrap()];
+        };
+        assert_eq!(of(open), None);
+        let with_tls = of(|config| {
+            open(config);
+            config.listener.http.tls_address = vec!["0.0.0.0:5443".parse().unwrap()];
+        });
+        assert_eq!(with_tls.as_deref(), Some("https://a.example:5443"));
+        let named = of(|config| {
+            open(config);
+            config.listener.http.url = Some("https://files.example/x/".to_owned());
+        });
+        assert_eq!(named.as_deref(), Some("https://files.example/x"));
+    }
+
+    #[test]
+    fn a_node_of_a_cluster_takes_files_where_the_others_see_them() {
+        let cluster =
+            |config: &mut Config| config.cluster.listen = Some("127.0.0.1:7000".parse().unwrap());
+        assert_eq!(of(cluster), None);
+        let with_bucket = of(|config| {
+            cluster(config);
+            config.uploads.bucket.name = "chat".to_owned();
+        });
+        assert!(with_bucket.is_some());
+    }
+
+    #[test]
+    fn a_cluster_without_a_place_for_uploads_is_warned_unless_they_are_off() {
+        let mut config = Config::default();
+        assert_eq!(problem(&config), None);
+        config.cluster.listen = Some("127.0.0.1:7000".parse().unwrap());
+        assert!(problem(&config).unwrap().contains("set uploads.bucket"));
+        config.uploads.enabled = false;
+        assert_eq!(problem(&config), None);
+    }
+}

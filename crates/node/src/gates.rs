@@ -1,0 +1,163 @@
+//! Watches what readiness depends on while the node serves: the store, the other nodes and the certificates.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rookery_cluster::Node;
+use rookery_lifecycle::{Clock, TaskScope};
+use rookery_routing::MemberState;
+use rookery_tls::{CertificateInfo, CertificateStore};
+use rookery_web::{Gate, Health, State};
+use tokio::time::Instant;
+
+use crate::error::StartError;
+use crate::stores::Stores;
+
+/// How often the gates are checked.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the store may fail before its gate closes. During a short outage, logins are told to retry.
+const STORE_GRACE: Duration = Duration::from_secs(30);
+
+/// How long the cluster may be leaderless before its gate closes. An election takes less.
+const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
+
+/// Tracks how long a dependency has been failing.
+#[derive(Debug, Default)]
+struct Outage {
+    since: Option<Instant>,
+}
+
+/// Keeps the store gate up to date during start-up, which may take long.
+pub(crate) fn watch_start(
+    stores: Stores,
+    health: Health,
+    scope: &TaskScope,
+) -> Result<(), StartError> {
+    health.set(Gate::Store, stores.health().is_ok());
+    let watch = async move {
+        while matches!(health.state(), State::Starting | State::Joining) {
+            health.set(Gate::Store, stores.health().is_ok());
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    };
+    Ok(scope.spawn("start gates", watch)?)
+}
+
+/// Starts the watch.
+pub(crate) fn watch(
+    stores: Stores,
+    cluster: Option<Arc<Node>>,
+    certificates: Arc<CertificateStore>,
+    health: Health,
+    clock: Clock,
+    scope: &TaskScope,
+) -> Result<(), StartError> {
+    // Certificates that are already expired were logged when they were loaded.
+    let mut expired = check_certificate_expiry(&certificates, &health, &clock);
+    let watch = async move {
+        let (mut store_outage, mut leaderless) = (Outage::default(), Outage::default());
+        // A store that has never been healthy gets no grace period.
+        let mut begun = stores.health().is_ok();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let well = stores.health().is_ok();
+            begun |= well;
+            let open = store_outage.is_within_grace(well, clock.now(), STORE_GRACE);
+            health.set(Gate::Store, begun && open);
+            if let Some(node) = cluster
+                .as_ref()
+                .filter(|_| health.state() == State::Serving)
+            {
+                let follows = node.is_led() && !node.has_stopped();
+                let open = leaderless.is_within_grace(follows, clock.now(), LEADERLESS_GRACE)
+                    && node.lease().holds();
+                update_cluster_gates(node, open, &health);
+            }
+            let over = check_certificate_expiry(&certificates, &health, &clock);
+            for table in over.difference(&expired) {
+                tracing::error!(
+                    table,
+                    "a certificate has expired, and clients refuse it: renew it"
+                );
+            }
+            expired = over;
+            if let Some(node) = &cluster {
+                node.report_closed_gates(health.closed_gates());
+            }
+        }
+    };
+    Ok(scope.spawn("gates", watch)?)
+}
+
+/// Updates the cluster and drain gates, and liveness, from the cluster state.
+fn update_cluster_gates(node: &Node, follows: bool, health: &Health) {
+    health.set(Gate::Cluster, follows);
+    if follows {
+        health.wait().end();
+    } else if health.wait().current().is_none() {
+        health
+            .wait()
+            .begin("a leader and a lease from a quorum; see `rookery cluster status`");
+    }
+    let members = node.table().members();
+    let own = members.get(node.id());
+    let drains = own.is_none_or(|own| own.standing == MemberState::Draining);
+    health.set(Gate::NotDraining, !drains);
+    if own.is_some() && !members.is_alive(node.run_id()) {
+        health.fail("the other nodes declared this node dead");
+    }
+    if node.has_stopped() {
+        health.fail("this node's Raft log has stopped");
+    }
+}
+
+/// Updates the certificate gate, and returns the expired certificates. The gate closes only if all have expired.
+pub(crate) fn check_certificate_expiry(
+    certificates: &CertificateStore,
+    health: &Health,
+    clock: &Clock,
+) -> BTreeSet<String> {
+    let now = i64::try_from(clock.unix_millis() / 1000).unwrap_or(i64::MAX);
+    let all = certificates.certificates();
+    let is_over = |one: &&CertificateInfo| one.not_after <= now;
+    health.set(Gate::Certificate, !all.iter().all(|one| is_over(&one)));
+    let over = all.iter().filter(is_over);
+    over.map(|one| one.table.clone()).collect()
+}
+
+// === impl Outage ===
+
+impl Outage {
+    /// Records the current health, and returns whether any failure is still within the grace period.
+    fn is_within_grace(&mut self, well: bool, now: Instant, grace: Duration) -> bool {
+        if well {
+            self.since = None;
+            return true;
+        }
+        let since = *self.since.get_or_insert(now);
+        now.duration_since(since) < grace
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_store_may_fail_for_30_seconds() {
+        let (mut store_outage, start) = (Outage::default(), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        assert!(store_outage.is_within_grace(false, at(0), STORE_GRACE));
+        assert!(store_outage.is_within_grace(false, at(29), STORE_GRACE));
+        assert!(!store_outage.is_within_grace(false, at(30), STORE_GRACE));
+        assert!(
+            store_outage.is_within_grace(true, at(31), STORE_GRACE),
+            "it recovers at once"
+        );
+        assert!(
+            store_outage.is_within_grace(false, at(32), STORE_GRACE),
+            "and is given time again"
+        );
+    }
+}

@@ -1,0 +1,237 @@
+//! Starts, runs and stops a node.
+//!
+//! * `node` starts and stops the subsystems in order; `context.rs` builds them; `slow_waits.rs` reports slow steps;
+//! * `directory.rs` has the layout of `data_dir`; `certificates.rs`, `acme.rs`, `accounts.rs` and `components.rs`
+//!   build the subsystems that need more than their configuration;
+//! * `threads.rs` starts the threads and their heartbeats; `gates.rs` monitors readiness, and `memory.rs` memory use;
+//! * `cluster.rs` joins the cluster, and `administration.rs` exposes it to operators; `handover.rs` moves sessions
+//!   to other nodes, and `saved_sessions.rs` writes them to disk when there are none;
+//! * `stores.rs` opens the configured store; `stopwatch.rs` times start-up;
+//! * `settings.rs` reloads the configuration; `clients.rs` sets up the client listeners;
+//! * `systemd.rs` notifies systemd; `signals.rs` and `panics.rs` handle signals and panics;
+//! * `development.rs` is the development server.
+
+mod accounts;
+mod acme;
+mod administration;
+pub mod build;
+mod certificates;
+mod clients;
+mod cluster;
+mod components;
+mod context;
+mod development;
+mod directory;
+mod drain_metrics;
+mod error;
+mod federation;
+mod files;
+mod gates;
+mod handover;
+mod log_limit;
+mod memory;
+mod node;
+mod panics;
+mod pubsub;
+mod quiet;
+mod relay;
+mod rooms;
+mod saved_sessions;
+mod scopes;
+mod service_names;
+mod settings;
+mod signals;
+mod slow_waits;
+mod stopwatch;
+mod stores;
+mod systemd;
+mod threads;
+mod web;
+
+use std::fs;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use actix_rt::System;
+use rookery_telemetry::{Description, Registry};
+use tokio::runtime::Handle;
+use tokio::time::sleep;
+
+pub use accounts::{Accounts, hosts};
+pub use acme::warning as acme_warning;
+pub use certificates::check as check_certificates;
+pub use components::check as check_components;
+pub use context::features;
+pub use directory::DataDirectory;
+pub use error::StartError;
+pub use federation::{check as check_federation, check_files as check_federation_files};
+pub use files::{
+    check as check_files, open as open_files, open_with_secret as open_files_with_secret,
+};
+pub use stores::{Adapter, Stores};
+pub use threads::control_runtime;
+
+use rookery_config::{Config, Loaded, Sources, StoreKind};
+use node::Node;
+use signals::{Signal, Signals};
+
+/// How long background tasks may delay the exit of the process.
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Runs a node until it receives a shutdown signal.
+///
+/// # Errors
+/// When start-up fails, or shutdown times out or is forced.
+pub fn serve(loaded: Loaded) -> Result<(), StartError> {
+    rookery_telemetry::init_log(&loaded.config.log)?;
+    threads::allow_many_files();
+    let control = control_runtime(&loaded.config)?;
+    let result = System::new().block_on(Box::pin(live(loaded, control.handle().clone())));
+    control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    result
+}
+
+async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
+    let mut signals = Signals::listen().map_err(StartError::Signals)?;
+    let registry = Registry::new();
+    panics::install(&registry);
+    let development = development::is_meant(&loaded);
+    let file = loaded.file.as_ref();
+    let file = file.map_or_else(|| "none".to_owned(), |file| file.display().to_string());
+    tracing::info!(file, "configuration read");
+    let started = tokio::select! {
+        started = Box::pin(Node::start(loaded, control, registry)) => started,
+        () = signals.end() => {
+            tracing::info!("stopped by a signal during start-up");
+            return Ok(());
+        }
+    };
+    let mut node = started?;
+    if development {
+        development::welcome(&node).await?;
+    }
+    loop {
+        tokio::select! {
+            signal = signals.next() => match signal {
+                Signal::Reload => {
+                    systemd::reloading();
+                    node.reload().await;
+                    systemd::reloaded();
+                }
+                Signal::End => break,
+            },
+            // Other nodes own its state now. Exit as in a crash, and let the supervisor restart the process.
+            () = node.given_up() => return Err(StartError::GivenUp),
+            // Shut down gracefully, so that the sessions can resume in the new cluster.
+            () = node.cluster_over() => {
+                end(&mut node, &mut signals).await?;
+                return Err(StartError::Over);
+            }
+        }
+    }
+    end(&mut node, &mut signals).await
+}
+
+/// Shuts the node down gracefully, unless the timeout expires or a second signal arrives.
+async fn end(node: &mut Node, signals: &mut Signals) -> Result<(), StartError> {
+    let timeout = Duration::from_secs(node.config().shutdown.timeout_seconds);
+    let grace = node.retire();
+    systemd::ending(grace.saturating_add(timeout));
+    let wait = node.wait().clone();
+    let (grace_seconds, seconds) = (grace.as_secs(), timeout.as_secs());
+    tracing::info!(
+        grace_seconds,
+        seconds,
+        "shutting down; a second signal stops the server at once"
+    );
+    let stop = async {
+        sleep(grace).await;
+        node.stop().await;
+    };
+    tokio::select! {
+        () = stop => Ok(()),
+        () = sleep(grace.saturating_add(timeout)) => Err(StartError::SlowEnd(wait.current())),
+        () = signals.end() => Err(StartError::ForcedEnd),
+    }
+}
+
+/// Describes all metrics, by starting a temporary node without listeners.
+///
+/// # Errors
+/// When that node fails to start.
+pub fn metrics() -> Result<Vec<Description>, StartError> {
+    let directory = Scratch::make()?;
+    let mut config = Config {
+        data_dir: directory.0.clone(),
+        ..Config::default()
+    };
+    config.listener.c2s.address.clear();
+    config.listener.c2s_tls.address.clear();
+    config.listener.component.address.clear();
+    config.listener.http.address.clear();
+    config.listener.relay.address.clear();
+    config.listener.ops.address.clear();
+    config.runtime.arbiters = 1;
+    config.runtime.control_threads = 1;
+    config.store.kind = StoreKind::Embedded;
+    let control = control_runtime(&config)?;
+    let registry = Registry::new();
+    panics::describe(&registry);
+    drain_metrics::DrainMetrics::of(&registry);
+    rookery_cluster::describe(&registry);
+    let loaded = Loaded {
+        config,
+        file: None,
+        is_empty: true,
+        sources: Sources::default(),
+    };
+    let described: Result<_, StartError> = System::new().block_on(Box::pin(async {
+        let starting = Node::start(loaded, control.handle().clone(), registry.clone());
+        let mut node = Box::pin(starting).await?;
+        node.stop().await;
+        Ok(registry.descriptions())
+    }));
+    control.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
+    Ok(with_redis(described?))
+}
+
+/// Adds the metrics and label values that only the Redis store has.
+fn with_redis(mut known: Vec<Description>) -> Vec<Description> {
+    let registry = Registry::new();
+    rookery_storage_redis::describe(&registry);
+    for other in registry.descriptions() {
+        let Some(one) = known.iter_mut().find(|one| one.name == other.name) else {
+            known.push(other);
+            continue;
+        };
+        for ((_, values), (_, more)) in one.labels.iter_mut().zip(other.labels) {
+            let new: Vec<_> = more.into_iter().filter(|it| !values.contains(it)).collect();
+            values.extend(new);
+        }
+    }
+    known
+}
+
+/// A temporary directory that is removed on drop.
+struct Scratch(PathBuf);
+
+// === impl Scratch ===
+
+impl Scratch {
+    fn make() -> Result<Self, StartError> {
+        let path = std::env::temp_dir().join(format!("rookery-{}", std::process::id()));
+        // Fails if the directory exists, so that one planted by another user is never used.
+        match fs::create_dir(&path) {
+            Ok(()) => Ok(Self(path)),
+            Err(source) => Err(StartError::Directory { path, source }),
+        }
+    }
+}
+
+impl Drop for Scratch {
+    fn drop(&mut self) {
+        if let Err(error) = fs::remove_dir_all(&self.0) {
+            tracing::debug!(%error, "a temporary directory is left behind");
+        }
+    }
+}

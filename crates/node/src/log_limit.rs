@@ -1,0 +1,22 @@
+//! Drives the log's rate limit and exports its metric.
+
+use std::time::Duration;
+
+use rookery_lifecycle::{ScopeClosed, TaskScope};
+use rookery_telemetry::Registry;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+pub(crate) fn start(registry: &Registry, scope: &TaskScope) -> Result<(), ScopeClosed> {
+    let suppressed = registry.counter(
+        "log_lines_suppressed_total",
+        "Log lines dropped because one log statement exceeded its rate limit.",
+    );
+    scope.spawn("log rate limit", async move {
+        let mut interval = tokio::time::interval(INTERVAL);
+        loop {
+            interval.tick().await;
+            suppressed.add(rookery_telemetry::reset_log_rate_limit());
+        }
+    })
+}

@@ -1,0 +1,205 @@
+//! Stops a node in order. Each step shows in its wait status; `shutdown.timeout_seconds` bounds them all.
+
+use std::time::Duration;
+
+use rookery_c2s::Listener;
+use rookery_delivery::Close;
+use rookery_shards::SessionsToSave;
+use rookery_web::State;
+use tokio::time::timeout;
+
+use super::Node;
+use crate::context::NodeContext;
+use crate::drain_metrics::DrainMetrics;
+use crate::quiet::until_quiet;
+use crate::saved_sessions;
+
+/// How often the remaining sessions and connections are counted.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How long the tasks of a scope get to end by themselves.
+const TASK_GRACE: Duration = Duration::from_secs(1);
+
+// === impl Node ===
+
+impl Node {
+    /// Marks the node as not ready. Returns the grace period during which it still accepts clients from load
+    /// balancers that have not noticed yet.
+    pub(crate) fn retire(&self) -> Duration {
+        let NodeContext { health, clock, .. } = &self.context;
+        health.enter(State::Draining);
+        if let Some(cluster) = &self.cluster {
+            cluster.node.report_stopping();
+        }
+        let grace = Duration::from_secs(self.config().shutdown.grace_seconds);
+        if health.is_watched(clock.now()) {
+            grace
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Stops the node: stops accepting, moves sessions to other nodes, disconnects the remaining clients,
+    /// finishes work in flight, and closes the store.
+    pub(crate) async fn stop(&mut self) {
+        let arbiters = std::mem::take(&mut self.arbiters);
+        let NodeContext {
+            health,
+            scopes,
+            control,
+            ..
+        } = &self.context;
+        let wait = health.wait();
+        // In case `retire` was not called.
+        health.enter(State::Draining);
+        self.drain.start();
+        let are_elsewhere = match &self.handover {
+            Some(handover) => handover.leave().await,
+            None => false,
+        };
+        let share = Duration::from_secs(self.config().shutdown.timeout_seconds) / 5;
+        let to_save = self.close_streams(are_elsewhere, share).await;
+        self.settle(to_save, share).await;
+        if let Some(cluster) = &self.cluster {
+            wait.begin("the cluster to record the end of this run");
+            cluster.leave().await;
+        }
+        wait.begin("the worker threads to stop");
+        // Joining the threads must not block the shutdown timeout or signal handling.
+        if let Err(error) = control.spawn_blocking(move || arbiters.stop()).await {
+            tracing::error!(%error, "waiting for the arbiters failed");
+        }
+        wait.begin("the store to finish its writes");
+        self.stores.close().await;
+        health.enter(State::Stopped);
+        wait.begin("the operations listener to close");
+        if let Some(ops) = self.ops.take() {
+            ops.stop().await;
+        }
+        wait.end();
+        scopes.own.close(Duration::ZERO).await;
+        tracing::info!("ended");
+    }
+
+    /// Closes the streams of clients, components and other servers. Returns the sessions to save, unless other nodes
+    /// have them.
+    async fn close_streams(&self, are_elsewhere: bool, within: Duration) -> Option<SessionsToSave> {
+        self.wait().begin("the client streams to close");
+        let local_sessions = self.listening.local_sessions();
+        let mut to_save = (!are_elsewhere).then(|| self.saved_sessions.begin(local_sessions));
+        self.router.close_all(Close::SystemShutdown).await;
+        if let Some(to_save) = &mut to_save {
+            to_save.gather(&self.router, within).await;
+        }
+        self.clients_gone(to_save.is_some()).await;
+        self.wait().begin("the component and s2s streams to close");
+        // After the clients, so that components receive their unavailable presence.
+        self.component.stop(self.close_timeout()).await;
+        // The homes still run, to handle stanzas that cannot be delivered.
+        self.context.servers.stop(self.close_timeout()).await;
+        let scopes = &self.context.scopes;
+        scopes.listeners.close(TASK_GRACE).await;
+        scopes.servers.close(TASK_GRACE).await;
+        scopes.admin.close(TASK_GRACE).await;
+        to_save
+    }
+
+    /// Waits until the stanzas in flight are stored or forwarded, and saves the sessions.
+    async fn settle(&self, to_save: Option<SessionsToSave>, within: Duration) {
+        self.wait().begin("the rooms and pubsub services to close");
+        if timeout(within, self.context.services.close())
+            .await
+            .is_err()
+        {
+            tracing::info!("some rooms did not close in time, and will resend their last messages");
+        }
+        if let Some(handover) = &self.handover {
+            self.wait()
+                .begin("the other nodes to acknowledge forwarded stanzas");
+            handover.finish().await;
+        }
+        self.wait().begin("the store to take the stanzas in flight");
+        // Otherwise the timeout of the whole shutdown applies.
+        let limit = if to_save.is_some() {
+            within
+        } else {
+            Duration::MAX
+        };
+        if timeout(limit, self.homes_quiet()).await.is_err() {
+            tracing::info!("timed out waiting for stanzas in flight to be stored");
+        }
+        if let Some(handover) = &self.handover {
+            handover.end();
+        }
+        if let Some(to_save) = to_save {
+            self.wait().begin("the sessions to be saved");
+            self.hibernate(to_save, within).await;
+        }
+        self.context.scopes.accounts.close(TASK_GRACE).await;
+    }
+
+    /// Waits until all sessions that are not being saved have ended and their streams are closed. A client that
+    /// has not logged in, or does not close its side, gets at most the stream close timeout.
+    async fn clients_gone(&self, are_saving: bool) {
+        while !are_saving && self.router.sessions().await > 0 {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            // A session may have been binding meanwhile.
+            self.router.close_all(Close::SystemShutdown).await;
+        }
+        let close_timeout = self.close_timeout();
+        let closed = async {
+            while self.listening.connections() > 0 {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        if timeout(close_timeout, closed).await.is_err() {
+            tracing::info!(
+                connections = self.listening.connections(),
+                "timed out waiting for client connections to close"
+            );
+        }
+        if let Some(web) = &self.web {
+            web.stop().await;
+            let clients = self.listening.web();
+            clients.bound(Listener::Websocket, false);
+            clients.bound(Listener::Bosh, false);
+        }
+    }
+
+    /// Saves the resumable sessions for the next start.
+    async fn hibernate(&self, to_save: SessionsToSave, within: Duration) {
+        let (contents, count) = to_save.finish(within).await;
+        if count == 0 {
+            return;
+        }
+        let directory = self.context.directory.clone();
+        let keep = move || saved_sessions::keep(&directory, &contents);
+        match self.context.control.spawn_blocking(keep).await {
+            Ok(Ok(())) => {
+                DrainMetrics::of(&self.context.registry).kept(count);
+                tracing::info!(count, "sessions saved for the next start");
+            }
+            Ok(Err(error)) => {
+                tracing::error!(%error, "cannot save the sessions; their clients must log in again");
+            }
+            Err(error) => {
+                tracing::error!(%error, "cannot save the sessions; their clients must log in again");
+            }
+        }
+    }
+
+    /// How long the close of a stream may take.
+    fn close_timeout(&self) -> Duration {
+        Duration::from_secs(self.config().stream.close_timeout_seconds)
+    }
+
+    /// Waits until the homes have stored the stanzas that their sessions returned: no task of theirs runs, and a
+    /// round trip through every home's queue starts no new one.
+    async fn homes_quiet(&self) {
+        until_quiet(async || {
+            self.router.sessions().await;
+            self.context.scopes.accounts.running() > 0
+        })
+        .await;
+    }
+}

@@ -1,0 +1,18 @@
+//! Waits for in-flight work to settle.
+
+use std::time::Duration;
+
+/// How often the condition is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Consecutive idle checks required: one home may pass work to another, which may pass it back.
+const IDLE_CHECKS: u32 = 3;
+
+/// Waits until `is_busy` is false several times in a row.
+pub(crate) async fn until_quiet(is_busy: impl AsyncFn() -> bool) {
+    let mut quiet = 0;
+    while quiet < IDLE_CHECKS {
+        quiet = if is_busy().await { 0 } else { quiet + 1 };
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}

@@ -1,0 +1,63 @@
+//! Sets up the file transfer proxy and its advertised addresses.
+
+use std::io;
+use std::sync::Arc;
+
+use rookery_delivery::ServiceInlet;
+use rookery_lifecycle::ListenError;
+use rookery_relay::{Relay, RelayService};
+use rookery_telemetry::Registry;
+use tokio::runtime::Handle;
+
+use crate::context::NodeContext;
+use crate::error::StartError;
+use crate::{accounts, files, service_names};
+use rookery_config::Config;
+
+/// Creates the service, not yet open, with a domain for each host whose clients can reach it.
+pub(crate) fn prepare(config: &Config, control: &Handle, registry: &Registry) -> RelayService {
+    let relay = Relay::new(config.listener.relay.clone(), control.clone(), registry);
+    let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
+    let hosts: Vec<String> = hosts.collect();
+    let places = service_names::domains(config, &hosts, None, "proxy");
+    let places = places.into_iter().filter_map(|domain| {
+        let host = domain.split_once('.')?.1;
+        let place = place(config, host)?;
+        Some((domain, place))
+    });
+    let places: Vec<_> = places.collect();
+    RelayService::new(relay, places, hosts)
+}
+
+/// The address advertised to a host's clients; `None` if they could not reach the relay.
+fn place(config: &Config, host: &str) -> Option<(String, u16)> {
+    let relay = &config.listener.relay;
+    let address = relay.address.first()?;
+    if let Some(named) = &relay.host {
+        return Some((named.clone(), address.port()));
+    }
+    if !address.ip().is_loopback() {
+        return Some((host.to_owned(), address.port()));
+    }
+    files::is_local(config).then(|| (address.ip().to_string(), address.port()))
+}
+
+/// Starts `[listener.relay]`. If its address is the default and is already in use, the server runs without a relay.
+pub(crate) fn open(context: &NodeContext, inlet: Arc<dyn ServiceInlet>) -> Result<(), StartError> {
+    let config = &context.config.listener.relay;
+    let scope = &context.scopes.listeners;
+    match context.relay.relay().listen(scope, &context.signal) {
+        Ok(_) => {
+            context.relay.open(inlet, context.scopes.accounts.clone());
+            Ok(())
+        }
+        Err(ListenError::Bind { address, source })
+            if source.kind() == io::ErrorKind::AddrInUse
+                && config.address == rookery_relay::Config::default().address =>
+        {
+            tracing::warn!(%address, "address already in use: the file transfer proxy is disabled; set listener.relay.address");
+            Ok(())
+        }
+        Err(error) => Err(context.not_listening(error)),
+    }
+}

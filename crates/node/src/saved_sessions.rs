@@ -1,0 +1,76 @@
+//! The file in which a node that stops keeps its resumable sessions (XEP-0198 §5). It is used once.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::Path;
+
+use bytes::Bytes;
+use rookery_shards::{Router, SavedSessions};
+
+use crate::context::NodeContext;
+use crate::directory::{DataDirectory, write_private};
+use crate::error::StartError;
+
+/// Restores the saved sessions before any client is let in. The file stays until then, so a start that fails loses
+/// nothing.
+pub(crate) async fn restore(
+    sessions: &SavedSessions,
+    expected: impl Send + 'static,
+    router: &Router,
+    context: &NodeContext,
+) -> Result<(), StartError> {
+    (context.health.wait()).begin("the saved sessions to be restored");
+    sessions.restore(read(&context.directory)?, router).await;
+    sessions.await_others(expected, &context.scopes.own)?;
+    remove(&context.directory)
+}
+
+/// Writes the serialised sessions for the next start.
+pub(crate) fn keep(directory: &DataDirectory, contents: &[u8]) -> Result<(), StartError> {
+    write_private(&directory.saved_sessions(), contents)
+}
+
+/// Reads the saved sessions; empty if there are none.
+fn read(directory: &DataDirectory) -> Result<Bytes, StartError> {
+    let path = directory.saved_sessions();
+    match fs::read(&path) {
+        Ok(contents) => Ok(contents.into()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Bytes::new()),
+        Err(source) => Err(StartError::File { path, source }),
+    }
+}
+
+/// Removes the file, which is stale as soon as a client connects.
+fn remove(directory: &DataDirectory) -> Result<(), StartError> {
+    let path = directory.saved_sessions();
+    let remove = |path: &Path| -> io::Result<()> {
+        fs::remove_file(path)?;
+        // Sync the directory, so that the file cannot reappear after a power loss.
+        path.parent()
+            .map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+    };
+    match remove(&path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(StartError::File {
+            path,
+            source: error,
+        }),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_was_written_down_is_used_once() {
+        let directory = tempfile::tempdir().unwrap();
+        let data = DataDirectory::prepare(directory.path()).unwrap();
+        assert!(read(&data).unwrap().is_empty());
+        keep(&data, b"sessions").unwrap();
+        assert_eq!(read(&data).unwrap(), b"sessions"[..]);
+        remove(&data).unwrap();
+        assert!(read(&data).unwrap().is_empty());
+        remove(&data).unwrap();
+    }
+}

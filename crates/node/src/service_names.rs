@@ -1,0 +1,65 @@
+//! The domains of built-in services, such as rooms and pubsub.
+
+use std::collections::BTreeSet;
+
+use rookery_stanza::BareJid;
+
+use rookery_config::Config;
+
+/// The domains of a service: the configured ones, or else `prefix.HOST` for each host, unless a host or
+/// component already has that domain.
+pub(crate) fn domains(
+    config: &Config,
+    hosts: &[String],
+    set: Option<&Vec<String>>,
+    prefix: &str,
+) -> Vec<String> {
+    let prepared = |name: &String| Some(BareJid::parse(name).ok()?.domain().to_owned());
+    if let Some(domains) = set {
+        return domains.iter().filter_map(prepared).collect();
+    }
+    let components = config.component.iter();
+    let components = components.filter_map(|component| prepared(&component.name));
+    let taken: BTreeSet<String> = components.chain(hosts.iter().cloned()).collect();
+    let usual = hosts.iter().map(|host| format!("{prefix}.{host}"));
+    usual.filter(|name| !taken.contains(name)).collect()
+}
+
+/// The domains that have rooms.
+pub(crate) fn rooms(config: &Config, hosts: &[String]) -> Vec<String> {
+    domains(config, hosts, config.muc.domains.as_ref(), "conference")
+}
+
+/// The pubsub service domains.
+pub(crate) fn pubsub(config: &Config, hosts: &[String]) -> Vec<String> {
+    domains(config, hosts, config.pubsub.domains.as_ref(), "pubsub")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rookery_config::{Component, Host};
+
+    #[test]
+    fn each_host_has_rooms_unless_a_component_has_their_domain() {
+        let host = |name: &str| Host {
+            name: name.to_owned(),
+            ..Host::default()
+        };
+        let gateway = Component {
+            name: "conference.b.example".to_owned(),
+            ..Component::default()
+        };
+        let mut config = Config {
+            host: vec![host("a.example"), host("b.example")],
+            component: vec![gateway],
+            ..Config::default()
+        };
+        let hosts = ["a.example".to_owned(), "b.example".to_owned()];
+        assert_eq!(rooms(&config, &hosts), ["conference.a.example"]);
+        config.muc.domains = Some(vec!["Rooms.Example".to_owned()]);
+        assert_eq!(rooms(&config, &hosts), ["rooms.example"]);
+        config.muc.domains = Some(Vec::new());
+        assert_eq!(rooms(&config, &hosts), [""; 0]);
+    }
+}

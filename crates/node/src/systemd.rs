@@ -1,0 +1,75 @@
+//! Notifications for a systemd service with `Type=notify`: slow waits, readiness, watchdog, reload and shutdown.
+
+use std::time::Duration;
+
+use rookery_lifecycle::Wait;
+use sd_notify::NotifyState;
+use tokio::time::sleep;
+
+use crate::context::NodeContext;
+
+/// How much more time each report of a wait asks for. Reports come every second.
+const EXTENSION: Duration = Duration::from_secs(30);
+
+/// Shows a slow wait in `systemctl status`, and keeps systemd from killing the server for it.
+pub(crate) fn waiting(wait: &Wait) {
+    // A line break would begin another assignment.
+    let status = wait.to_string().replace(char::is_control, " ");
+    send(&[NotifyState::Status(&status), extension(EXTENSION)]);
+}
+
+/// Clears the status.
+pub(crate) fn not_waiting() {
+    send(&[NotifyState::Status("")]);
+}
+
+fn extension(time: Duration) -> NotifyState<'static> {
+    NotifyState::ExtendTimeoutUsec(u32::try_from(time.as_micros()).unwrap_or(u32::MAX))
+}
+
+/// Reports readiness. If `WatchdogSec=` is set, also sends watchdog pings while all threads are healthy.
+pub(crate) fn ready(context: &NodeContext) {
+    send(&[NotifyState::Ready]);
+    let Some(timeout) = sd_notify::watchdog_enabled() else {
+        return;
+    };
+    let (health, clock) = (context.health.clone(), context.clock.clone());
+    let watched = context.scopes.own.spawn("watchdog", async move {
+        loop {
+            if health.failure().is_none() && health.late(clock.now()).is_empty() {
+                send(&[NotifyState::Watchdog]);
+            }
+            sleep(timeout / 2).await;
+        }
+    });
+    if let Err(error) = watched {
+        tracing::error!(%error, "cannot start the systemd watchdog task");
+    }
+}
+
+/// Reports that a reload has begun; `reloaded` ends it.
+pub(crate) fn reloading() {
+    match NotifyState::monotonic_usec_now() {
+        // `Type=notify-reload` needs the timestamp to tell reloads apart.
+        Ok(now) => send(&[NotifyState::Reloading, now]),
+        Err(error) => tracing::warn!(%error, "cannot notify systemd of the reload"),
+    }
+}
+
+/// Reports that the reload has finished.
+pub(crate) fn reloaded() {
+    send(&[NotifyState::Ready]);
+}
+
+/// Reports that shutdown has begun, and may take up to `within`.
+pub(crate) fn ending(within: Duration) {
+    send(&[NotifyState::Stopping]);
+    send(&[extension(within.saturating_add(EXTENSION))]);
+}
+
+/// Does nothing where there is no systemd.
+fn send(states: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(states) {
+        tracing::warn!(%error, "cannot notify systemd");
+    }
+}

@@ -1,0 +1,221 @@
+//! The threads: arbiters for connections and sessions, and a runtime for everything else.
+
+use std::fs;
+use std::time::Duration;
+
+use actix_rt::{Arbiter, ArbiterHandle};
+use rookery_lifecycle::{Clock, TaskScope, boot_time};
+use rookery_telemetry::{ByName, Histogram, Registry, Seconds};
+use rookery_web::Heartbeats;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::Instant;
+
+use crate::error::StartError;
+use rookery_config::Config;
+
+/// The interval of each thread's heartbeat.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How often blocking work is timed.
+const BLOCKING_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A heartbeat this late means that the process was stalled.
+const STALL_THRESHOLD: Duration = Duration::from_secs(2);
+
+/// The threads of connections and sessions.
+#[derive(Debug, Default)]
+pub(crate) struct Arbiters {
+    arbiters: Vec<Arbiter>,
+}
+
+/// The metrics that an arbiter updates with each heartbeat.
+struct ArbiterMetrics {
+    lag: Histogram,
+    busy: Seconds,
+    /// The thread's CPU time at the last heartbeat, and when that was.
+    last: (Duration, Instant),
+}
+
+/// Builds the runtime for work that must neither block nor wait for an arbiter: the store,
+/// password hashing, HTTP, listeners.
+///
+/// # Errors
+/// When its threads cannot be started.
+pub fn control_runtime(config: &Config) -> Result<Runtime, StartError> {
+    let threads = match config.runtime.control_threads {
+        0 => processors().max(2),
+        threads => threads,
+    };
+    let mut builder = Builder::new_multi_thread();
+    builder
+        .worker_threads(threads)
+        .thread_name("control")
+        .enable_all();
+    builder.build().map_err(StartError::Threads)
+}
+
+/// Raises the open-file limit to the hard limit, since each connection needs a descriptor.
+pub(crate) fn allow_many_files() {
+    match rlimit::increase_nofile_limit(u64::MAX) {
+        Ok(limit) => tracing::debug!(limit, "open files"),
+        Err(error) => tracing::warn!(%error, "the limit of open files cannot be raised"),
+    }
+}
+
+/// The names of the threads with heartbeats: the arbiters, then the control runtime.
+pub(crate) fn names(config: &Config) -> Vec<String> {
+    let arbiters = (0..count(config)).map(|index| format!("arbiter-{index}"));
+    arbiters.chain(["control".to_owned()]).collect()
+}
+
+/// Starts the control runtime's heartbeat, which is last in [`names`], and the blocking-pool lag probe.
+pub(crate) fn beat_control(
+    config: &Config,
+    heartbeats: &Heartbeats,
+    clock: &Clock,
+    registry: &Registry,
+    scope: &TaskScope,
+) -> Result<(), StartError> {
+    let lag = registry.histogram(
+        "runtime_blocking_lag_seconds",
+        "Time that blocking work, such as file I/O, waits for a thread.",
+    );
+    let beat = beat(count(config), heartbeats.clone(), clock.clone(), None);
+    scope.spawn("heartbeat", beat)?;
+    Ok(scope.spawn("blocking work", time_blocking(lag, clock.clone()))?)
+}
+
+/// Periodically measures how long an empty task waits for a blocking thread.
+#[expect(clippy::infinite_loop, reason = "its scope ends it")]
+async fn time_blocking(lag: Histogram, clock: Clock) {
+    loop {
+        tokio::time::sleep(BLOCKING_PROBE_INTERVAL).await;
+        let (asked, there) = (clock.now(), clock.clone());
+        if let Ok(begun) = tokio::task::spawn_blocking(move || there.now()).await {
+            lag.observe(begun.duration_since(asked));
+        }
+    }
+}
+
+// === impl Arbiters ===
+
+impl Arbiters {
+    /// Starts the arbiters and their heartbeats. Must be called within an actix system.
+    pub(crate) fn start(
+        config: &Config,
+        heartbeats: &Heartbeats,
+        clock: &Clock,
+        registry: &Registry,
+    ) -> Self {
+        let lag = registry.histogram(
+            "runtime_scheduling_lag_seconds",
+            "Timer lateness on the arbiters. High values mean that an arbiter is blocked.",
+        );
+        let arbiters: Vec<Arbiter> = (0..count(config)).map(|_| Arbiter::new()).collect();
+        let names = names(config);
+        let names: Vec<&str> = names
+            .iter()
+            .take(arbiters.len())
+            .map(String::as_str)
+            .collect();
+        let busy: ByName<Seconds, ()> = registry.by_name(
+            "runtime_worker_busy_ratio",
+            "Fraction of the last second that each arbiter was busy.",
+            "worker",
+            &names,
+        );
+        for (index, (arbiter, name)) in arbiters.iter().zip(names).enumerate() {
+            let pulse = ArbiterMetrics {
+                lag: lag.clone(),
+                busy: busy.of(name).get(()).clone(),
+                last: (Duration::ZERO, clock.now()),
+            };
+            let beat = beat(index, heartbeats.clone(), clock.clone(), Some(pulse));
+            if !arbiter.spawn(beat) {
+                tracing::error!(index, "an arbiter exited during start-up");
+            }
+        }
+        Self { arbiters }
+    }
+
+    pub(crate) fn handles(&self) -> Vec<ArbiterHandle> {
+        self.arbiters.iter().map(Arbiter::handle).collect()
+    }
+
+    /// Stops the arbiters and joins their threads.
+    pub(crate) fn stop(self) {
+        for arbiter in &self.arbiters {
+            arbiter.stop();
+        }
+        for arbiter in self.arbiters {
+            if arbiter.join().is_err() {
+                tracing::error!("an arbiter has panicked");
+            }
+        }
+    }
+}
+
+/// Sends heartbeats for as long as its thread makes progress.
+#[expect(
+    clippy::infinite_loop,
+    reason = "it ends with its thread, or with the scope that owns it"
+)]
+async fn beat(
+    thread: usize,
+    heartbeats: Heartbeats,
+    clock: Clock,
+    mut pulse: Option<ArbiterMetrics>,
+) {
+    loop {
+        let (due, since) = (clock.now() + HEARTBEAT_INTERVAL, boot_time());
+        tokio::time::sleep_until(due).await;
+        let now = clock.now();
+        heartbeats.beat(thread, now);
+        if let Some(pulse) = &mut pulse {
+            pulse.lag.observe(now.duration_since(due));
+            pulse.measure(cpu_time(), now);
+            continue;
+        }
+        let late = boot_time().saturating_sub(since + HEARTBEAT_INTERVAL);
+        if late >= STALL_THRESHOLD {
+            let seconds = late.as_secs();
+            tracing::warn!(
+                seconds,
+                "this server was stalled: its process was frozen, its machine slept, or it got no CPU time"
+            );
+        }
+    }
+}
+
+/// This thread's CPU time, according to the kernel.
+fn cpu_time() -> Duration {
+    let line = fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
+    let nanoseconds = line.split(' ').next().and_then(|first| first.parse().ok());
+    Duration::from_nanos(nanoseconds.unwrap_or_default())
+}
+
+// === impl ArbiterMetrics ===
+
+impl ArbiterMetrics {
+    /// Updates the busy ratio from the thread's total CPU time.
+    fn measure(&mut self, cpu_time: Duration, now: Instant) {
+        let (before, since) = self.last;
+        let (worked, passed) = (cpu_time.saturating_sub(before), now.duration_since(since));
+        self.last = (cpu_time, now);
+        if !passed.is_zero() {
+            let ratio = worked.as_secs_f64() / passed.as_secs_f64();
+            self.busy.set(Duration::from_secs_f64(ratio.min(1.0)));
+        }
+    }
+}
+
+fn count(config: &Config) -> usize {
+    match config.runtime.arbiters {
+        0 => processors(),
+        arbiters => arbiters,
+    }
+}
+
+fn processors() -> usize {
+    std::thread::available_parallelism().map_or(1, usize::from)
+}
