@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use crate::exit::Failure;
 use rookery_config::Config;
-use rookery_node::{StartError};
+use rookery_node::StartError;
 
 const METRICS_HEAD: &str = "\
 # Metrics
@@ -186,7 +186,10 @@ pub(crate) fn rows() -> Result<Vec<MetricInfo>, Failure> {
             labels: Vec::new(),
             help: metric.help,
         });
-    let mut rows: Vec<MetricInfo> = rookery_node::metrics()?.into_iter().map(described).collect();
+    let mut rows: Vec<MetricInfo> = rookery_node::metrics()?
+        .into_iter()
+        .map(described)
+        .collect();
     rows.extend(of_process);
     rows.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(rows)

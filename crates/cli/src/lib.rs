@@ -28,8 +28,8 @@ use clap_complete::Shell;
 
 pub use exit::{Exit, Failure};
 
-use rookery_node::build;
 use rookery_config::{self as config, Loaded, Sources, example, reference};
+use rookery_node::build;
 
 const AFTER_HELP: &str = "\
 Without a command the server is started. Without a configuration it is a development server on loopback.
@@ -219,7 +219,11 @@ fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
     let loaded = load(file)?;
     let mut warnings = 0;
     for finding in rookery_node::check_certificates(&loaded.config)? {
-        let kind = if finding.is_certain { "warning" } else { "note" };
+        let kind = if finding.is_certain {
+            "warning"
+        } else {
+            "note"
+        };
         output::complain(&format!("{kind}: {finding}"));
         warnings += usize::from(finding.is_certain);
     }

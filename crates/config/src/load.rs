@@ -7,8 +7,8 @@ use std::path::{Path, PathBuf};
 use crate::keys::{Key, Keys};
 use crate::problem::{Origin, Problem, Problems};
 use crate::sections::Config;
-use crate::{check, environment, file};
 use crate::text;
+use crate::{check, environment, file};
 
 /// Where the configuration comes from.
 #[derive(Clone, Default)]

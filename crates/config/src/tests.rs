@@ -462,7 +462,7 @@ fn everything_wrong_is_told_at_once_in_the_order_of_the_file() {
 
 #[test]
 fn the_nodes_that_docker_starts_have_a_good_configuration() {
-    let file = include_str!("../../../../deploy/compose/cluster.yaml");
+    let file = include_str!("../../../deploy/compose/cluster.yaml");
     let lines = file.lines().filter_map(|line| line.trim().split_once(": "));
     let mut variables: Vec<_> = lines
         .filter(|(name, _)| name.starts_with("ROOKERY_"))

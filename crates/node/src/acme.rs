@@ -35,7 +35,13 @@ pub fn warning(config: &Config) -> Option<&'static str> {
 
 /// Builds the renewal task.
 pub(crate) fn renewal(context: &NodeContext, certificates: &Arc<CertificateStore>) -> Renewal {
-    Renewal::new(context.config.acme.clone(), context.directory.tls(), Arc::clone(certificates), context.clock.clone(), &context.registry)
+    Renewal::new(
+        context.config.acme.clone(),
+        context.directory.tls(),
+        Arc::clone(certificates),
+        context.clock.clone(),
+        &context.registry,
+    )
 }
 
 /// Starts the renewal task, if ACME is enabled.

@@ -10,8 +10,8 @@ use rookery_telemetry::Registry;
 use zeroize::Zeroizing;
 
 use crate::error::StartError;
-use rookery_config::{Component, Config, MIN_SECRET_LENGTH};
 use rookery_config::text;
+use rookery_config::{Component, Config, MIN_SECRET_LENGTH};
 
 /// Loads the configured components, initially disconnected.
 pub(crate) fn load(

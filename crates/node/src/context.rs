@@ -26,6 +26,7 @@ use rookery_web::{
 use tokio::runtime::Handle;
 
 use crate::accounts::{self, Accounts};
+use crate::build;
 use crate::cluster::Cluster;
 use crate::directory::DataDirectory;
 use crate::error::StartError;
@@ -37,7 +38,6 @@ use crate::{
     certificates, clients, components, development, federation, files, gates, memory, pubsub,
     relay, rooms, slow_waits, traces,
 };
-use crate::build;
 use rookery_config::{Config, Loaded};
 
 /// The dependencies that all subsystems of a node share.

@@ -9,7 +9,7 @@
 //! * `stores.rs` opens the configured store; `stopwatch.rs` times start-up;
 //! * `settings.rs` reloads the configuration; `clients.rs` sets up the client listeners;
 //! * `systemd.rs` notifies systemd; `signals.rs` and `panics.rs` handle signals and panics;
-//! * `development.rs` is the development server.
+//! * `development` is the development server.
 
 mod accounts;
 mod acme;
@@ -71,8 +71,8 @@ pub use files::{
 pub use stores::{Adapter, Stores};
 pub use threads::control_runtime;
 
-use rookery_config::{Config, Loaded, Sources, StoreKind};
 use node::Node;
+use rookery_config::{Config, Loaded, Sources, StoreKind};
 use signals::{Signal, Signals};
 
 /// How long background tasks may delay the exit of the process.

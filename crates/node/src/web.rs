@@ -13,8 +13,8 @@ use rookery_files::Files;
 use rookery_lifecycle::ListenError;
 use rookery_tls::CertificateStore;
 use rookery_web::{
-    Binding, BoshForwarder, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded,
-    WebLimits, WebListener, WebMetrics, WebSources,
+    Binding, BoshForwarder, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits,
+    WebListener, WebMetrics, WebSources,
 };
 use tokio::io::DuplexStream;
 

@@ -21,9 +21,9 @@ mod socket;
 
 pub use administration::Administration;
 pub use clients::{
-    Binding, BoshForwarder, HttpListener,
-    NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits, WebListener,
-    WebMetrics, WebSources, serve, };
+    Binding, BoshForwarder, HttpListener, NotAdmitted, StreamPermit, Streams, Upgraded, WebLimits,
+    WebListener, WebMetrics, WebSources, serve,
+};
 pub use health::{Gate, Health, Phase, State};
 pub use heartbeats::Heartbeats;
 pub use ops::{Ops, OpsError, OpsListener, Sources, listen};

@@ -1,7 +1,8 @@
-//! Client-side checks of a running server, for `rookery check`.
+//! Client-side checks of a running server, for `rookery check`, and the client that sets up a development server.
 
 mod login;
 mod nodes;
+mod script;
 
 use crate::error::BenchError;
 use crate::harness::Harness;
@@ -9,6 +10,7 @@ use crate::options::{Mechanism, Mode, Options};
 
 pub use login::{LoggedIn, login};
 pub use nodes::{Flow, exchange};
+pub use script::run_script;
 
 /// An existing account.
 #[derive(Clone)]

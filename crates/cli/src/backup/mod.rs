@@ -23,8 +23,8 @@ use self::progress::Progress;
 use self::restore::Restore;
 use crate::exit::Failure;
 use crate::output;
-use rookery_node::build;
 use rookery_config::{Config, StoreKind};
+use rookery_node::build;
 use rookery_node::{DataDirectory, StartError};
 
 #[derive(Debug, Subcommand)]

@@ -15,8 +15,8 @@ use tokio::runtime::Runtime;
 
 use crate::exit::Failure;
 use crate::{documents, import, output};
-use rookery_config::Config;
 use addresses::{look_up, with_nodes};
+use rookery_config::Config;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CheckCommand {

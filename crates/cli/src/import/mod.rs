@@ -25,10 +25,10 @@ use crate::exit::Failure;
 use crate::output;
 use crate::target::AdminTarget;
 use crate::user::unexpected;
-use rookery_config::Config;
-use rookery_config::text::{self, TextError};
 use list::ParseOptions;
 use progress::Progress;
+use rookery_config::Config;
+use rookery_config::text::{self, TextError};
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportCommand {

@@ -19,6 +19,7 @@ use rookery_web::{Administration, Ops, Phase, WebListener};
 use tokio::runtime::Handle;
 
 use crate::administration::ClusterAdmin;
+use crate::build;
 use crate::clients::SessionDependencies;
 use crate::cluster::{Cluster, Events};
 use crate::context::NodeContext;
@@ -31,7 +32,6 @@ use crate::stopwatch::Stopwatch;
 use crate::stores::Stores;
 use crate::threads::Arbiters;
 use crate::{saved_sessions, systemd, web};
-use crate::build;
 use rookery_config::{Config, Loaded};
 
 /// A running node.

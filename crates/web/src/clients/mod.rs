@@ -26,15 +26,14 @@ use actix_web::http::{Method, StatusCode, header};
 use actix_web::{HttpRequest, HttpResponse, web};
 use async_trait::async_trait;
 use bytes::Bytes;
+use rookery_acme::Challenges;
 use rookery_delivery::HttpSessions;
 use rookery_files::Files;
-use rookery_acme::Challenges;
 use rookery_lifecycle::{AddressRange, ListenError, Settings, TaskScope};
 use rookery_tls::CertificateStore;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio_rustls::TlsAcceptor;
-
 
 pub use admission::WebLimits;
 use admission::{AddressPermit, Admission};
@@ -300,7 +299,7 @@ impl HttpContext {
             routes
                 .service(index)
                 .route("/page.js", web::get().to(page::page_js))
-                .route("/footer.js", web::get().to(page::footer_js))
+                .route("/elements.js", web::get().to(page::elements_js))
                 .route("/converse/{path:.*}", web::get().to(page::client));
         }
         if let Some(files) = &self.files {

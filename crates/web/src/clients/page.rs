@@ -14,7 +14,7 @@ const CONVERSE: &[u8] = include_bytes!("../../page/converse.tar");
 
 const INDEX: &str = include_str!("../../page/index.html");
 const START: &str = include_str!("../../page/page.js");
-const FOOTER: &str = include_str!("../../page/footer.js");
+const ELEMENTS: &str = include_str!("../../page/elements.js");
 
 /// Maximum number of upload origins in the policy, besides the page's own. It must fit the header buffers of proxies.
 const MAX_UPLOAD_ORIGINS: usize = 16;
@@ -94,8 +94,8 @@ pub(super) async fn page_js(clients: web::Data<HttpContext>) -> HttpResponse {
     script(clients.page.script.clone())
 }
 
-pub(super) async fn footer_js() -> HttpResponse {
-    script(FOOTER.to_owned())
+pub(super) async fn elements_js() -> HttpResponse {
+    script(ELEMENTS.to_owned())
 }
 
 fn script(script: String) -> HttpResponse {

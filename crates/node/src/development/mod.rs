@@ -1,4 +1,6 @@
-//! The development server: listens on loopback, creates two accounts, and prints how to connect.
+//! The development server: listens on loopback, creates two accounts with sample data, and prints how to connect.
+
+mod sample_data;
 
 use std::fmt::Write as _;
 use std::io::{self, Write as _};
@@ -36,6 +38,7 @@ pub(crate) async fn welcome(node: &Node) -> Result<(), StartError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let accounts = make_accounts(node).await?;
             write_private(&path, accounts.as_bytes())?;
+            Box::pin(sample_data::create(node, &accounts)).await;
             accounts
         }
         Err(source) => return Err(StartError::File { path, source }),

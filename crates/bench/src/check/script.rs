@@ -1,0 +1,37 @@
+//! Sends prepared stanzas as a user.
+
+use std::net::SocketAddr;
+
+use tokio::time::timeout;
+
+use super::{Account, Security};
+use crate::error::BenchError;
+
+/// Logs in, sends the stanzas in order, and logs out. Each IQ must have `id='script'`, and is answered before the next
+/// stanza is sent. Returns the error responses.
+///
+/// # Errors
+/// When the login or the connection fails, or the server does not answer.
+pub async fn run_script(
+    account: &Account,
+    security: &Security,
+    server: SocketAddr,
+    stanzas: &[String],
+) -> Result<Vec<String>, BenchError> {
+    let harness = account.harness(security)?;
+    let mut session = harness.login.log_in_at(server, 0).await?;
+    let mut errors = Vec::new();
+    for stanza in stanzas {
+        if !stanza.starts_with("<iq") {
+            session.send(stanza).await?;
+            continue;
+        }
+        let response = timeout(harness.options().timeout(), session.ask("script", stanza));
+        let response = response.await.map_err(|_| BenchError::Silence)??;
+        if response.contains("<error") {
+            errors.push(response);
+        }
+    }
+    session.leave(harness.options()).await?;
+    Ok(errors)
+}

@@ -1,0 +1,94 @@
+//! Gives the development accounts contacts and a room, by sending the stanzas that their clients would send.
+
+use rookery_bench::check::{Account, Security, run_script};
+
+use super::{HOST, NAMES};
+use crate::node::Node;
+
+const ROOM: &str = "lobby@conference.localhost";
+
+/// Makes the accounts each other's contacts, and bookmarks a room for them. `accounts` has one `JID password` a line.
+pub(super) async fn create(node: &Node, accounts: &str) {
+    let Some(&server) = node.listening().starttls.first() else {
+        return;
+    };
+    let security = Security {
+        direct_tls: false,
+        ca: Some(node.directory().tls().join("ca.pem").display().to_string()),
+    };
+    let accounts = accounts.lines().filter_map(|line| line.split_once(' '));
+    for (index, (jid, password)) in accounts.enumerate() {
+        let user = jid.split('@').next().unwrap_or_default();
+        let contacts = NAMES.iter().filter(|name| **name != user);
+        let mut stanzas: Vec<String> = contacts.flat_map(|name| add_contact(name)).collect();
+        if node.config().muc.domains.is_none() {
+            if index == 0 {
+                stanzas.extend(create_room(user));
+            }
+            stanzas.push(bookmark_room(user));
+        }
+        let account = Account {
+            user: user.to_owned(),
+            domain: HOST.to_owned(),
+            password: password.to_owned(),
+        };
+        match run_script(&account, &security, server, &stanzas).await {
+            Ok(errors) if errors.is_empty() => {}
+            Ok(errors) => tracing::warn!(
+                jid,
+                ?errors,
+                "the server refused some of the sample contacts and rooms"
+            ),
+            Err(error) => {
+                tracing::warn!(jid, %error, "cannot log in to create the sample contacts and rooms")
+            }
+        }
+    }
+}
+
+/// Requests a subscription, and approves the contact's in advance (RFC 6121 §3.4).
+fn add_contact(name: &str) -> [String; 3] {
+    [
+        format!("<presence to='{name}@{HOST}' type='subscribed'/>"),
+        format!("<presence to='{name}@{HOST}' type='subscribe'/>"),
+        format!(
+            "<iq type='set' id='script'><query xmlns='jabber:iq:roster'>\
+             <item jid='{name}@{HOST}' name='{name}'/></query></iq>"
+        ),
+    ]
+}
+
+/// Creates a persistent room (XEP-0045 §10.1.3), and posts a first message.
+fn create_room(nick: &str) -> [String; 5] {
+    let field =
+        |name, value| format!("<field var='muc#roomconfig_{name}'><value>{value}</value></field>");
+    let fields = field("persistentroom", "1") + &field("roomname", "Lobby");
+    [
+        format!(
+            "<presence to='{ROOM}/{nick}'><x xmlns='http://jabber.org/protocol/muc'/></presence>"
+        ),
+        format!(
+            "<iq type='set' id='script' to='{ROOM}'><query xmlns='http://jabber.org/protocol/muc#owner'>\
+             <x xmlns='jabber:x:data' type='submit'>{fields}</x></query></iq>"
+        ),
+        format!(
+            "<message type='groupchat' id='subject' to='{ROOM}'><subject>Welcome to Rookery</subject></message>"
+        ),
+        format!(
+            "<message type='groupchat' id='hello' to='{ROOM}'><body>This is your own Rookery server. \
+             To chat, log in as the other user in a private browser window.</body></message>"
+        ),
+        // The answer shows that the room has handled the messages.
+        format!("<iq type='get' id='script' to='{ROOM}/{nick}'><ping xmlns='urn:xmpp:ping'/></iq>"),
+    ]
+}
+
+/// Makes clients join the room at login (XEP-0402 §3.3).
+fn bookmark_room(nick: &str) -> String {
+    format!(
+        "<iq type='set' id='script'><pubsub xmlns='http://jabber.org/protocol/pubsub'>\
+         <publish node='urn:xmpp:bookmarks:1'><item id='{ROOM}'>\
+         <conference xmlns='urn:xmpp:bookmarks:1' name='Lobby' autojoin='true'><nick>{nick}</nick></conference>\
+         </item></publish></pubsub></iq>"
+    )
+}
