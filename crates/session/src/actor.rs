@@ -17,6 +17,7 @@ use rookery_xml::Element;
 use crate::client_state::Gate;
 use crate::config::DEFAULT_RESUME_TIMEOUT;
 use crate::context::SessionContext;
+use crate::ending::UnsettledStanzas;
 use crate::link::{
     BindParameters, Bound, ClientInput, ConnectionClosed, ConnectionId, FromClient,
     PositionedInput, RowsWritten, ToConnection,
@@ -60,6 +61,8 @@ pub struct SessionActor {
     pub(crate) late: Vec<Delivery>,
     /// Number of confirmations that wait for a retry because the home was busy.
     pub(crate) retried_confirmations: u32,
+    /// The client's stanzas that were in flight when its connection closed.
+    pub(crate) unsettled: Option<Box<UnsettledStanzas>>,
     pub(crate) positions: LogPositions,
     pub(crate) requests: RecentRequests,
     /// Duplicate filter for room messages, created on first use.
@@ -120,6 +123,7 @@ impl SessionActor {
                 gate: Gate::default(),
                 late: Vec::new(),
                 retried_confirmations: 0,
+                unsettled: None,
                 positions: LogPositions::default(),
                 requests: RecentRequests::default(),
                 repeats: None,
@@ -436,6 +440,9 @@ impl Handler<ConnectionClosed> for SessionActor {
     fn handle(&mut self, closed: ConnectionClosed, ctx: &mut Self::Context) {
         let is_present = closed.link == self.link;
         self.is_connection_closed |= is_present;
+        if is_present {
+            self.note_unsettled(closed.credit.as_ref());
+        }
         match self.attachment {
             Attachment::Connected(_) if is_present => {
                 if !closed.finished && self.detach(ctx) {

@@ -1,10 +1,13 @@
 //! Ends a session, and returns its undelivered stanzas to the home.
 
 use std::mem;
+use std::sync::Arc;
+use std::time::Duration;
 
 use actix::{AsyncContext, Context, Handler, Message};
-use rookery_delivery::{Close, Delivery};
+use rookery_delivery::{Close, Credit, Delivery};
 use rookery_stanza::Kind;
+use tokio::time::Instant;
 
 use crate::actor::{Attachment, RETRY_INTERVAL, SessionActor, sizes};
 use crate::link::ToConnection;
@@ -12,6 +15,17 @@ use crate::metrics::Limiter;
 use crate::stream_management::DetachedEnd;
 
 type Ctx = Context<SessionActor>;
+
+/// How long an ended session keeps its resource while its client's stanzas are in flight.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Stanzas in flight from a closed connection. The session keeps its resource until they are delivered or stored.
+/// Otherwise the client could log in on another node and overtake them.
+#[derive(Debug)]
+pub(crate) struct UnsettledStanzas {
+    credit: Arc<Credit>,
+    deadline: Instant,
+}
 
 /// Sent to an ended session once its mailbox is drained.
 #[derive(Debug, Message)]
@@ -71,6 +85,22 @@ impl SessionActor {
         ctx.notify(MailboxEmpty);
     }
 
+    /// Remembers the credit of a closed connection, if some of it is in use.
+    pub(crate) fn note_unsettled(&mut self, credit: Option<&Arc<Credit>>) {
+        if let Some(credit) = credit.filter(|it| it.in_flight().stanzas > 0) {
+            self.unsettled = Some(Box::new(UnsettledStanzas {
+                credit: Arc::clone(credit),
+                deadline: self.shared.clock.now() + SETTLE_TIMEOUT,
+            }));
+        }
+    }
+
+    fn has_unsettled(&self) -> bool {
+        self.unsettled.as_ref().is_some_and(|it| {
+            it.credit.in_flight().stanzas > 0 && self.shared.clock.now() < it.deadline
+        })
+    }
+
     /// Releases the resource, and retries if the home is busy.
     fn unbind(&mut self, undelivered: Vec<Delivery>, ctx: &mut Ctx) {
         let Some(key) = self.session.key() else {
@@ -90,6 +120,10 @@ impl Handler<MailboxEmpty> for SessionActor {
     fn handle(&mut self, _: MailboxEmpty, ctx: &mut Ctx) {
         // A session whose bind is pending calls `finish` again when it completes.
         if self.session.key().is_none() {
+            return;
+        }
+        if self.has_unsettled() {
+            ctx.notify_later(MailboxEmpty, RETRY_INTERVAL);
             return;
         }
         let mut undelivered = mem::take(&mut self.late);

@@ -2,7 +2,7 @@
 
 use actix::{Addr, Message, Recipient};
 use bytes::Bytes;
-use rookery_delivery::{BindParams, BindRefused, Budget, Close, Delivery, Permit};
+use rookery_delivery::{BindParams, BindRefused, Budget, Close, Credit, Delivery, Permit};
 use rookery_stanza::{BareJid, Jid, RowId, Stanza, StreamError};
 use rookery_xml::Element;
 use std::sync::Arc;
@@ -143,6 +143,8 @@ pub struct ConnectionClosed {
     /// Whether either side closed the stream, as opposed to losing the connection. Then the session cannot be resumed
     /// (XEP-0198 §7).
     pub finished: bool,
+    /// The connection's credit, which shows whether stanzas from the client are still in flight.
+    pub credit: Option<Arc<Credit>>,
 }
 
 /// From a new connection: its client is authorised to resume the session, and asks to.
@@ -193,6 +195,7 @@ impl Drop for SessionClaim {
             link: self.link,
             undelivered: Vec::new(),
             finished: false,
+            credit: None,
         };
         // An unused address always has room in the mailbox (actix grants each sender one slot).
         if session.try_send(closed).is_err() {

@@ -118,6 +118,7 @@ impl SessionActor {
                 gate: Gate::default(),
                 late: Vec::new(),
                 retried_confirmations: 0,
+                unsettled: None,
                 positions: std::mem::take(&mut saved.positions),
                 requests: std::mem::take(&mut saved.requests),
                 repeats: saved.repeats.take(),

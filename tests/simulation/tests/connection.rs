@@ -70,6 +70,8 @@ pub(crate) struct Connection {
     held: Vec<ToClient>,
     session: Option<ConnectedSession>,
     is_bound: bool,
+    /// The credit of the latest batch.
+    credit: Option<Arc<Credit>>,
     /// Whether the session was notified that the connection is closed.
     is_closed: bool,
     /// Whether the client's end of the connection is open.
@@ -105,6 +107,7 @@ impl Connection {
             held: Vec::new(),
             session: None,
             is_bound: false,
+            credit: None,
             is_closed: false,
             is_client_open: true,
             asked: None,
@@ -173,6 +176,7 @@ impl Connection {
             permit: credit.take(load, Instant::now().into_std()),
         };
         send_to_session(&session.address, from_client);
+        self.credit = Some(credit);
     }
 
     /// Reports that the client has read a stanza that the session does not keep.
@@ -215,6 +219,7 @@ impl Connection {
                 link,
                 undelivered,
                 finished,
+                credit: self.credit.clone(),
             };
             send_to_session(&session.address, closed);
         }
@@ -356,7 +361,7 @@ impl Handler<ToConnection> for SimulatedSocket {
             }
             ToConnection::Resumed(answer) => connection.resumed(answer),
             ToConnection::Deliver(batch) if connection.is_closed => {
-                connection.give_back(batch, true)
+                connection.give_back(batch, true);
             }
             ToConnection::Deliver(batch) => {
                 connection.send(batch.into_iter().map(|one| ToClient::Stanza(one, false)));

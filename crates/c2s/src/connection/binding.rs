@@ -81,6 +81,7 @@ impl AttachedSession {
             link: self.link,
             undelivered,
             finished,
+            credit: Some(Arc::clone(&self.credit)),
         };
         if self.session.clone().try_send(closed).is_err() {
             tracing::error!("cannot return undelivered stanzas: the session actor has stopped");

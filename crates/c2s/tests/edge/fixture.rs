@@ -265,6 +265,11 @@ impl Fixture {
             .expect("an event from the fake homes")
     }
 
+    /// Whether the homes get no call for this long.
+    pub(crate) fn is_quiet_for(&self, time: Duration) -> bool {
+        self.events.recv_timeout(time).is_err()
+    }
+
     pub(crate) fn wait_for<T>(&self, mut wanted: impl FnMut(Event) -> Option<T>) -> T {
         loop {
             if let Some(found) = wanted(self.event()) {

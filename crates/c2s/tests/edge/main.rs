@@ -204,6 +204,23 @@ fn last_stanza_is_submitted_before_the_session_ends() {
 }
 
 #[test]
+fn resource_is_kept_until_the_last_stanzas_are_settled_or_overdue() {
+    for is_settled in [true, false] {
+        let fixture = Fixture::start(|_| {});
+        fixture.hold_permits();
+        let mut client = fixture.client();
+        client.log_in();
+        client.send("<message><body>bye</body></message></stream:stream>");
+        fixture.wait_for(|event| matches!(event, Event::Submitted(_)).then_some(()));
+        assert!(fixture.is_quiet_for(Duration::from_millis(200)));
+        if is_settled {
+            fixture.release_permits();
+        }
+        assert!(fixture.undelivered().is_empty());
+    }
+}
+
+#[test]
 fn ended_session_rejects_further_deliveries_s10_1() {
     let fixture = Fixture::start(|_| {});
     let mut client = fixture.client();
