@@ -95,21 +95,16 @@ impl Entities {
         fence: Fence,
         kinds: &[&'static str],
     ) -> Result<Opening, StoreError> {
-        let mut tail = None;
-        if let Some(epoch) = fence.epoch() {
-            match self.log.open(entity, epoch).await? {
-                Opened::Home(end) => tail = Some(end),
-                Opened::Fenced { epoch } => return Ok(Opening::Fenced { epoch }),
-            }
-        }
-        let Some(state) = self.store.load_account(entity, kinds).await? else {
-            return Ok(Opening::Missing);
-        };
-        let tail = match tail {
-            Some(tail) => tail,
+        // Read the log first, so that a missing account costs the same store calls as an existing one.
+        let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
+            Some(epoch) => match self.log.open(entity, epoch).await? {
+                Opened::Home(tail) => tail,
+                Opened::Fenced { epoch } => return Ok(Opening::Fenced { epoch }),
+            },
         };
-        Ok(Opening::Found(state, tail))
+        let state = self.store.load_account(entity, kinds).await?;
+        Ok(state.map_or(Opening::Missing, |state| Opening::Found(state, tail)))
     }
 }
 
