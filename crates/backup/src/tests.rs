@@ -5,10 +5,10 @@ use rookery_stanza::{BareJid, Jid, RowId};
 use rookery_storage::backup::{ExportAccounts, ExportLogs, LogPart};
 use rookery_storage::memory::MemoryStore;
 use rookery_storage::message_log::{IngressId, MemoryLog, MessageLog, Purpose};
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{
     AccountStore, Credentials, DataStore, DataUpdate, DataWrite, Fence, ScramKeys, StoreError,
 };
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 use crate::{Backup, BackupError, Heading, RestoreScope, RestoreSummary, Source, Summary, Target};
 use crate::{create, restore};

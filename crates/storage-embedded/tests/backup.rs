@@ -12,11 +12,11 @@ use std::time::Duration;
 use rookery_stanza::{BareJid, Jid};
 use rookery_storage::backup::{ExportLogs, RowCopy};
 use rookery_storage::message_log::{Appended, IngressId, MessageLog, Purpose, Retention, RowId};
-use rookery_storage::suite::backup::BackupPorts;
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{
     Config, EmbeddedFiles, EmbeddedLog, EmbeddedStore, FilesError, LogConfig,
 };
+use rookery_storage_suite::backup::BackupPorts;
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
@@ -72,7 +72,7 @@ fn read(folder: &Path) -> Result<EmbeddedFiles, FilesError> {
     EmbeddedFiles::open(&folder.join("store"), folder)
 }
 
-rookery_storage::backup_suite!(async || StoreWithReader::open(&LogConfig::default()));
+rookery_storage_suite::backup_suite!(async || StoreWithReader::open(&LogConfig::default()));
 
 fn romeo() -> BareJid {
     BareJid::parse("romeo@montague.example").unwrap()

@@ -11,8 +11,8 @@ use rookery_storage::message_log::{
     Appended, End, Filter, Header, IngressId, LogReads as _, MemoryLog, MessageLog, Origin, Page,
     PageQuery, PageResult, Purpose, Retention, Row, RowId,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 
 /// Receive time of the first message.

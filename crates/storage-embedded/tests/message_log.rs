@@ -16,8 +16,8 @@ use rookery_storage::message_log::{
     Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult,
     Purpose, Retention, Row, RowId, Tail,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 
@@ -67,7 +67,7 @@ impl Deref for TempLog {
     }
 }
 
-rookery_storage::message_log_suite!(async || TempLog::open(&LogConfig::default()));
+rookery_storage_suite::message_log_suite!(async || TempLog::open(&LogConfig::default()));
 
 fn open(folder: &Path, config: &LogConfig) -> Result<Arc<EmbeddedLog>, OpenError> {
     EmbeddedLog::open(folder, config, &Registry::new())

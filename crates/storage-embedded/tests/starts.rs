@@ -13,8 +13,8 @@ use rookery_storage::message_log::{
     Appended, IngressId, LogReads as _, MessageLog, Page, PageQuery, PageResult, Purpose,
     Retention, RowId,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError, check_log, repair_log};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 use tempfile::TempDir;
 

@@ -88,7 +88,7 @@ async fn names(store: &EmbeddedStore) -> Vec<String> {
     data.into_iter().map(|datum| datum.name).collect()
 }
 
-rookery_storage::store_suite!(async || TempStore::open(&Config::default()));
+rookery_storage_suite::store_suite!(async || TempStore::open(&Config::default()));
 
 #[tokio::test]
 async fn a_reopened_store_keeps_its_data() {

@@ -1,11 +1,11 @@
 //! Conformance tests for accounts.
 
 use super::{account, credentials, jid, roster};
-use crate::account::Created;
-use crate::data::{DataUpdate, DataWrite, DataWritten};
-use crate::error::StoreError;
-use crate::roster::{Roster, RosterUpdate, RosterWrite, Tombstone};
-use crate::{Fence, Store};
+use rookery_storage::Created;
+use rookery_storage::StoreError;
+use rookery_storage::{DataUpdate, DataWrite, DataWritten};
+use rookery_storage::{Fence, Store};
+use rookery_storage::{Roster, RosterUpdate, RosterWrite, Tombstone};
 
 /// An account exists and has credentials only after it has been created.
 pub async fn a_new_account_has_its_credentials(store: &impl Store) -> Result<(), StoreError> {

@@ -3,20 +3,20 @@
 use rookery_stanza::{BareJid, Jid};
 
 use super::{credentials, jid};
-use crate::account::Created;
-use crate::backup::{
+use crate::{AppendDrafts as _, Draft};
+use rookery_storage::Created;
+use rookery_storage::Credentials;
+use rookery_storage::StoreError;
+use rookery_storage::backup::{
     AccountCopy, ExportAccounts, ExportLogs, ImportAccounts, ImportLogs, LogPart, RowCopy,
 };
-use crate::credentials::Credentials;
-use crate::data::{DataUpdate, DataWrite, DataWritten, Term};
-use crate::error::StoreError;
-use crate::message_log::{
+use rookery_storage::message_log::{
     Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, PAGE_BYTES, PageQuery,
     Purpose, RowId, Tail,
 };
-use crate::roster::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
-use crate::suite::{AppendDrafts as _, Draft};
-use crate::{Fence, Store};
+use rookery_storage::{DataUpdate, DataWrite, DataWritten, Term};
+use rookery_storage::{Fence, Store};
+use rookery_storage::{RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
 
 /// Receive time of the first message in each test case.
 const START: u64 = 1_700_000_000_000;
@@ -57,7 +57,7 @@ macro_rules! backup_suite {
         #[tokio::test]
         async fn $rule() {
             let (from, into) = (($make)().await, ($make)().await);
-            $crate::suite::backup::$rule(from.ports(), into.ports()).await.unwrap();
+            $crate::backup::$rule(from.ports(), into.ports()).await.unwrap();
         }
     )+};
 }

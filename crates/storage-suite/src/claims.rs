@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::claims::ClaimStore;
-use crate::error::StoreError;
+use rookery_storage::ClaimStore;
+use rookery_storage::StoreError;
 
 /// All callers get the first caller's value.
 pub async fn the_first_claim_wins(store: &impl ClaimStore) -> Result<(), StoreError> {

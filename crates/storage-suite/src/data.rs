@@ -3,9 +3,9 @@
 use rookery_stanza::BareJid;
 
 use super::{account, credentials, jid};
-use crate::data::{DataUpdate, DataWrite, DataWritten, Datum, Term};
-use crate::error::StoreError;
-use crate::{DataStore, Fence, Store};
+use rookery_storage::StoreError;
+use rookery_storage::{DataStore, Fence, Store};
+use rookery_storage::{DataUpdate, DataWrite, DataWritten, Datum, Term};
 
 const CARD: &str = "card";
 const NOTE: &str = "note";

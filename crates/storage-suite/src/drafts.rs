@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
-use crate::error::StoreError;
-use crate::message_log::{
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
     Appended, IngressId, LogWriter, MessageLog, NewMessage, NewRow, Origin, Purpose,
 };
 

@@ -12,16 +12,16 @@ pub use drafts::{AppendDrafts, Draft};
 
 use rookery_stanza::BareJid;
 
-use crate::Store;
-use crate::account::{AccountStore, Created};
-use crate::credentials::{Credentials, ScramKeys};
-use crate::error::StoreError;
-use crate::roster::Roster;
+use rookery_storage::Roster;
+use rookery_storage::Store;
+use rookery_storage::StoreError;
+use rookery_storage::{AccountStore, Created};
+use rookery_storage::{Credentials, ScramKeys};
 
 /// Generates one `#[tokio::test]` for each account, roster and record test case.
 ///
 /// The argument is an async closure that creates an empty store. Its result must dereference to a
-/// [`Store`](crate::Store), so it can also own resources such as a temporary directory.
+/// [`Store`](rookery_storage::Store), so it can also own resources such as a temporary directory.
 #[macro_export]
 macro_rules! store_suite {
     ($make:expr) => {
@@ -66,7 +66,7 @@ macro_rules! store_suite {
         #[tokio::test]
         async fn $rule() {
             let store = ($make)().await;
-            $crate::suite::$area::$rule(&*store).await.unwrap();
+            $crate::$area::$rule(&*store).await.unwrap();
         }
     )+};
 }

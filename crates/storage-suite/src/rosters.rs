@@ -3,9 +3,9 @@
 use rookery_stanza::BareJid;
 
 use super::{account, jid, roster};
-use crate::error::StoreError;
-use crate::roster::{Roster, RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
-use crate::{Fence, Store};
+use rookery_storage::StoreError;
+use rookery_storage::{Fence, Store};
+use rookery_storage::{Roster, RosterItem, RosterUpdate, RosterWrite, Subscription, Tombstone};
 
 fn item(contact: &str, changed: u64) -> RosterItem {
     RosterItem {

@@ -1,5 +1,4 @@
-//! Storage traits ("ports"), one per kind of data, with their record types, an in-memory adapter for tests, and the
-//! conformance suite for adapters.
+//! Storage traits ("ports"), one per kind of data, with their record types and an in-memory adapter for tests.
 //!
 //! A write that returns `Ok` is durable, as the adapter's configuration defines it. A failed write takes effect
 //! completely or not at all.
@@ -22,7 +21,6 @@ pub mod record;
 pub mod records;
 pub mod removal;
 mod roster;
-pub mod suite;
 
 use std::fmt;
 

@@ -344,10 +344,6 @@ mod tests {
         Measured::new(log, Backend::Memory, timeout, registry)
     }
 
-    crate::message_log_suite!(async || {
-        Box::new(measured(Arc::default(), Duration::MAX, &Registry::new()))
-    });
-
     #[tokio::test]
     async fn each_result_has_its_label() {
         let unavailable = Some(StoreError::Unavailable(String::new()));

@@ -10,7 +10,7 @@ use rookery_stanza::payload::archive::{Finish, Metadata, Policy, Preferences, Qu
 use rookery_stanza::{Condition, Stanza, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{Appended, Filter, IngressId, MemoryLog, MessageLog, Purpose};
-use rookery_storage::suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 use rookery_xml::Element;
 

@@ -5,7 +5,7 @@ use rookery_extension::{Order, Relation};
 use rookery_stanza::{Condition, RowId, Stanza, ns};
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{Appended, IngressId, LogReads as _, Purpose, Row};
-use rookery_storage::suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_xml::Element;
 
 use super::request::OfflineRequest;

@@ -6,8 +6,8 @@ use rookery_storage::message_log::{
     Appended, End, Filter, IngressId, LogReads as _, MessageLog, PageQuery, PageResult, Purpose,
     RowId,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::EmbeddedLog;
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use tokio::time::Instant;
 
 use crate::load::{delays, micros, millis};

@@ -11,9 +11,9 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use rookery_stanza::BareJid;
 use rookery_storage::message_log::{IngressId, LogReads as _, PageQuery, PageResult, Purpose};
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_embedded::{Config, EmbeddedLog, EmbeddedStore, LogConfig};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 
 use crate::child;

@@ -17,8 +17,8 @@ use rookery_storage::message_log::{
     Appended, End, IngressId, LogReads as _, MessageLog, Opened, Page, PageQuery, PageResult,
     Purpose, Retention, Row, RowId,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage_embedded::{EmbeddedLog, LogConfig, OpenError};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use rookery_telemetry::Registry;
 use rookery_testkit::{Disk, Survivors};
 

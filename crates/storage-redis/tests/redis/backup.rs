@@ -1,8 +1,8 @@
 //! Tests of backup export from Redis and import into it.
 
 use rookery_storage::StoreError;
-use rookery_storage::suite::backup::{self, BackupPorts};
 use rookery_storage_redis::{Config, Durability, Mode};
+use rookery_storage_suite::backup::{self, BackupPorts};
 
 use crate::servers::{RedisFixture, cluster};
 
@@ -18,7 +18,7 @@ impl RedisFixture {
     }
 }
 
-rookery_storage::backup_suite!(async || RedisFixture::standalone().await);
+rookery_storage_suite::backup_suite!(async || RedisFixture::standalone().await);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn backup_and_restore_work_on_redis_cluster() -> Result<(), StoreError> {

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use redis::Value;
 use rookery_storage::message_log::LogReads as _;
-use rookery_storage::suite;
 use rookery_storage::{AccountStore, StoreError};
 use rookery_storage_redis::{Config, Durability, Mode};
+use rookery_storage_suite as suite;
 use tokio::runtime::Handle;
 
 use crate::messages::{account, append, credentials, message, owed};

@@ -4,7 +4,7 @@ use redis::Value;
 use rookery_storage::message_log::{
     End, Filter, LogReads as _, MessageLog, PageQuery, PageResult, Retention, Row, Trimmed,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 use crate::messages::{START, account, append, message};
 use crate::servers::RedisFixture;

@@ -94,5 +94,5 @@ async fn duplicates_are_detected_in_a_danish_locale() {
     assert_eq!(owed(&*fixture.store, &romeo).await, 500);
 }
 
-rookery_storage::message_log_suite!(async || danish().await);
-rookery_storage::store_suite!(async || danish().await);
+rookery_storage_suite::message_log_suite!(async || danish().await);
+rookery_storage_suite::store_suite!(async || danish().await);

@@ -4,8 +4,8 @@ use rookery_stanza::BareJid;
 use rookery_storage::message_log::{
     Appended, IngressId, LogReads as _, MessageLog, Purpose, RowId,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
 use rookery_storage::{Credentials, ScramKeys, StoreError};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 /// Receive time of the first message, in milliseconds since the Unix epoch.
 pub(crate) const START: u64 = 1_700_000_000_000;

@@ -6,12 +6,12 @@ use super::{
     HOUR, START, add, all_owed, archive, fill, jid, juliet, message, open, owed, page, romeo, row,
     with_purpose,
 };
-use crate::error::StoreError;
-use crate::message_log::{
+use crate::{AppendDrafts as _, Draft};
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
     Appended, LogReads as _, LogWriter, MessageLog, NewRow, Opened, PageQuery, Purpose, Retention,
     RowId, Tail,
 };
-use crate::suite::{AppendDrafts as _, Draft};
 
 /// Every field and every payload byte is read back unchanged.
 pub async fn appended_rows_are_read_back_unchanged(

@@ -3,8 +3,8 @@
 use super::{
     add, all_owed, archive, fill, ids, message, owed, romeo, row, with_correspondent, with_purpose,
 };
-use crate::error::StoreError;
-use crate::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{LogReads as _, MessageLog, PAGE_BYTES, Purpose, Row, RowId};
 
 /// Owed rows are read oldest first, in pages.
 pub async fn owed_rows_are_read_in_order_and_in_pages(

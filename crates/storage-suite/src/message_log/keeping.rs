@@ -4,11 +4,11 @@ use super::{
     HOUR, START, add, all_owed, archive, fill, juliet, message, open, owed, romeo, row,
     with_purpose,
 };
-use crate::error::StoreError;
-use crate::message_log::{
+use crate::{AppendDrafts as _, Draft};
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
     Appended, LogReads as _, MessageLog, Opened, Purpose, Retention, RowId, Tail, Trimmed,
 };
-use crate::suite::{AppendDrafts as _, Draft};
 
 /// A retraction (XEP-0424 §5) replaces only the payload, and only in one log.
 pub async fn a_tombstone_replaces_only_the_payload(

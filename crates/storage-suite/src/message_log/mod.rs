@@ -13,12 +13,12 @@ pub use paging::*;
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
-use crate::error::StoreError;
-use crate::message_log::{
+use crate::{AppendDrafts as _, Draft};
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
     Appended, Filter, IngressId, LogReads as _, MessageLog, Opened, Origin, Page, PageQuery,
     PageResult, Purpose, Row, RowId,
 };
-use crate::suite::{AppendDrafts as _, Draft};
 
 /// Generates one `#[tokio::test]` for each message log test case.
 ///
@@ -80,7 +80,7 @@ macro_rules! message_log_suite {
         #[tokio::test]
         async fn $rule() {
             let log = ($make)().await;
-            $crate::suite::message_log::$rule(&*log).await.unwrap();
+            $crate::message_log::$rule(&*log).await.unwrap();
         }
     )+};
 }

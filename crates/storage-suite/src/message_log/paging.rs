@@ -6,12 +6,12 @@ use super::{
     HOUR, START, add, archive, fill, ids, jid, matching, message, owed, page, romeo, row,
     with_correspondent, with_purpose,
 };
-use crate::error::StoreError;
-use crate::message_log::{
+use crate::{AppendDrafts as _, Draft};
+use rookery_storage::StoreError;
+use rookery_storage::message_log::{
     End, Filter, LogReads as _, MessageLog, Origin, PAGE_BYTES, PageQuery, PageResult, Purpose,
     RowId, Span,
 };
-use crate::suite::{AppendDrafts as _, Draft};
 
 /// Paging from either end returns every row exactly once.
 pub async fn paging_covers_the_archive_in_both_directions(

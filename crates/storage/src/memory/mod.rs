@@ -401,32 +401,6 @@ fn size(data: &Records) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::message_log::MemoryLog;
-    use crate::suite::backup::BackupPorts;
-
-    crate::store_suite!(async || Box::new(MemoryStore::new()));
-    crate::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
-        the_first_claim_wins
-        a_released_claim_is_free
-        an_announcement_holds_until_it_is_replaced_or_expires
-    }
-
-    /// An in-memory store and its message log.
-    #[derive(Default)]
-    struct StoreWithLog(MemoryStore, MemoryLog);
-
-    impl StoreWithLog {
-        fn ports(&self) -> BackupPorts<'_> {
-            BackupPorts {
-                store: &self.0,
-                log: &self.1,
-                export: (&self.0, &self.1),
-                import: (&self.0, &self.1),
-            }
-        }
-    }
-
-    crate::backup_suite!(async || StoreWithLog::default());
 
     #[tokio::test]
     async fn an_injected_store_failure_lasts_until_cleared() {

@@ -8,7 +8,7 @@ use rookery_stanza::{Stanza, ns};
 use rookery_storage::message_log::{
     self, Appended, IngressId, LogReads as _, MemoryLog, MessageLog, Purpose,
 };
-use rookery_storage::suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 use tokio::runtime::{Builder, Runtime};
 
 use super::*;

@@ -17,7 +17,7 @@ use rookery_delivery::{BindParams, Close, Credit, Homes, Overloaded};
 use rookery_stanza::BareJid;
 use rookery_storage::StoreError;
 use rookery_storage::message_log::{IngressId, LogReads as _, MessageLog, Opened, Purpose};
-use rookery_storage::suite::{AppendDrafts as _, Draft};
+use rookery_storage_suite::{AppendDrafts as _, Draft};
 
 use fixture::{Client, ONE_STANZA, TestShards, parse, run, take_permit};
 

@@ -372,8 +372,6 @@ impl MemoryRow {
 mod tests {
     use super::*;
 
-    crate::message_log_suite!(async || Box::new(MemoryLog::new()));
-
     #[tokio::test]
     async fn an_injected_log_failure_lasts_until_cleared() {
         let log = MemoryLog::new();

@@ -1,0 +1,58 @@
+//! Runs the suite on the in-memory adapter, alone and behind the metrics wrapper.
+
+use rookery_storage::memory::MemoryStore;
+use rookery_storage::message_log::MemoryLog;
+use rookery_storage_suite::backup::BackupPorts;
+
+rookery_storage_suite::store_suite!(async || Box::new(MemoryStore::new()));
+rookery_storage_suite::store_suite! { @ async || Box::new(MemoryStore::new()), claims:
+    the_first_claim_wins
+    a_released_claim_is_free
+    an_announcement_holds_until_it_is_replaced_or_expires
+}
+
+/// An in-memory store and its message log.
+#[derive(Default)]
+struct StoreWithLog(MemoryStore, MemoryLog);
+
+impl StoreWithLog {
+    fn ports(&self) -> BackupPorts<'_> {
+        BackupPorts {
+            store: &self.0,
+            log: &self.1,
+            export: (&self.0, &self.1),
+            import: (&self.0, &self.1),
+        }
+    }
+}
+
+rookery_storage_suite::backup_suite!(async || StoreWithLog::default());
+
+rookery_storage_suite::message_log_suite!(async || Box::new(MemoryLog::new()));
+
+mod measured {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use rookery_storage::Measured;
+    use rookery_storage::message_log::MemoryLog;
+    use rookery_telemetry::{Registry, label};
+
+    label! {
+        /// The adapter's name in metrics.
+        enum Backend("backend") {
+            /// The in-memory adapter.
+            Memory = "memory",
+        }
+    }
+
+    rookery_storage_suite::message_log_suite!(async || {
+        let log = Arc::new(MemoryLog::new());
+        Box::new(Measured::new(
+            log,
+            Backend::Memory,
+            Duration::MAX,
+            &Registry::new(),
+        ))
+    });
+}
