@@ -233,7 +233,7 @@ fn check_config(file: Option<PathBuf>) -> Result<(), Failure> {
     let warnings = warnings + usize::from(acme.is_some());
     rookery_node::check_components(&loaded.config)?;
     rookery_node::check_federation_files(&loaded.config)?;
-    rookery_traces::check(&loaded.config.tracing).map_err(StartError::from)?;
+    rookery_traces::check(&loaded.config.tracing).map_err(rookery_node::StartError::from)?;
     let place = match loaded.file {
         Some(file) => file.display().to_string(),
         None => "there is no rookery.toml here; the defaults and the environment".to_owned(),

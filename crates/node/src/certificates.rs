@@ -85,6 +85,18 @@ pub(crate) fn differ(one: &Config, other: &Config) -> bool {
     one.tls != other.tls || hosts(one) != hosts(other)
 }
 
+/// Test-loads the configured certificates, and returns the hosts that they cover.
+pub(crate) fn load_all(config: &Config) -> Result<Vec<(String, HostConfig)>, StartError> {
+    let mut hosts = hosts(config);
+    if config.tls.certificate.is_none() {
+        hosts.retain(|(_, host)| host.certificate.is_some());
+    }
+    if config.tls.certificate.is_some() || !hosts.is_empty() {
+        CertificateStore::check(&config.tls, &hosts)?;
+    }
+    Ok(hosts)
+}
+
 /// Test-loads the configured certificates, and returns anything that clients or other nodes may reject.
 ///
 /// # Errors

@@ -10,6 +10,7 @@ use rookery_features::archive::retention;
 use rookery_files::Files;
 use rookery_homes::Environment;
 use rookery_lifecycle::{Clock, DrainSignal, ListenError, Settings};
+use rookery_lifecycle::{ScopeClosed, TaskScope};
 use rookery_muc::Rooms;
 use rookery_pubsub_service::Pubsub;
 use rookery_relay::RelayService;
@@ -36,7 +37,7 @@ use crate::stores::Stores;
 use crate::threads::{self, Arbiters};
 use crate::{
     certificates, clients, components, development, federation, files, gates, memory, pubsub,
-    relay, rooms, slow_waits, traces,
+    relay, rooms, slow_waits,
 };
 use rookery_config::{Config, Loaded};
 
@@ -107,9 +108,7 @@ impl NodeContext {
         let scopes = Scopes::new(&control);
         let reporter = slow_waits::report(health.wait().clone());
         scopes.own.spawn("slow waits", reporter)?;
-        let listen = config.cluster.listen.map(|listen| listen.to_string());
-        let address = config.cluster.advertise.clone().or(listen);
-        rookery_traces::start(&config.tracing, address, &registry, &control, &scopes.own)?;
+        start_tracing(&config, &registry, &control, &scopes.own)?;
         let rooms = rooms::prepare(&config, &clock, &registry);
         let pubsub = pubsub::prepare(&config, &clock, &registry);
         let relay = relay::prepare(&config, &control, &registry);
@@ -441,4 +440,16 @@ impl NodeContext {
         self.health.enter(State::Serving);
         Ok(())
     }
+}
+
+/// Starts the trace exporter, which names this node by its cluster address.
+fn start_tracing(
+    config: &Config,
+    registry: &Registry,
+    control: &Handle,
+    scope: &TaskScope,
+) -> Result<(), ScopeClosed> {
+    let listen = config.cluster.listen.map(|listen| listen.to_string());
+    let address = config.cluster.advertise.clone().or(listen);
+    rookery_traces::start(&config.tracing, address, registry, control, scope)
 }

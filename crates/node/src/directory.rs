@@ -138,7 +138,7 @@ impl DataDirectory {
     }
 
     /// The directory of the Raft log.
-    pub(crate) fn cluster(&self) -> PathBuf {
+    pub fn cluster(&self) -> PathBuf {
         self.path.join("cluster")
     }
 
@@ -179,7 +179,7 @@ impl DataDirectory {
     ///
     /// # Errors
     /// When its file cannot be used.
-    pub(crate) fn adopt(&self, secret: &[u8; SECRET]) -> Result<(), StartError> {
+    pub fn adopt(&self, secret: &[u8; SECRET]) -> Result<(), StartError> {
         if self.secret()? == *secret {
             return Ok(());
         }

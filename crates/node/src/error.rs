@@ -155,7 +155,7 @@ fn holder(process: Option<u32>) -> String {
 
 impl StartError {
     /// Whether the configuration has to be changed.
-    pub(crate) fn is_configuration(&self) -> bool {
+    pub fn is_configuration(&self) -> bool {
         matches!(
             self,
             Self::Log(_)

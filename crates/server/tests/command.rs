@@ -252,7 +252,11 @@ fn invalid_accounts_are_refused_with_exit_code_3() {
             .failed(3)
             .contains("add it to the configuration")
     );
-    assert!(add("a b@localhost").failed(3).contains("address"));
+    assert!(
+        add("a b@localhost")
+            .failed(3)
+            .contains("invalid account JID")
+    );
     assert!(
         workdir
             .run(&["user", "list", "elsewhere.example"])

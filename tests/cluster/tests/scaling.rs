@@ -70,7 +70,7 @@ async fn visit(client: &mut Client, received: &mut NumbersBySender) {
         };
         match client.receive_until(Instant::now() + timeout).await {
             Ok(Received::Element(element)) if element.name() == "message" => {
-                record_message(received, &element)
+                record_message(received, &element);
             }
             Ok(Received::Closed) => return,
             Err(_) if leaves => return,

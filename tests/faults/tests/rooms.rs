@@ -212,7 +212,9 @@ async fn a_reflected_retraction_survives_a_kill_xep0424_s5_1() {
             "<message type='groupchat' id='retraction' to='{to}'>\
              <retract xmlns='urn:xmpp:message-retract:1' id='{id}'/></message>"
         );
-        client.ask("retraction", retraction).await.unwrap();
+        client.send(retraction).await.unwrap();
+        let reflected = client.until(|it| it.attribute("id") == Some("retraction"));
+        reflected.await.unwrap();
         server.kill().unwrap();
         server.restart().await.unwrap();
 

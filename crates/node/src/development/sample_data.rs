@@ -40,7 +40,7 @@ pub(super) async fn create(node: &Node, accounts: &str) {
                 "the server refused some of the sample contacts and rooms"
             ),
             Err(error) => {
-                tracing::warn!(jid, %error, "cannot log in to create the sample contacts and rooms")
+                tracing::warn!(jid, %error, "cannot log in to create the sample contacts and rooms");
             }
         }
     }

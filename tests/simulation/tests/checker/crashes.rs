@@ -1,5 +1,7 @@
 //! Updates the checker's state when the process of a node ends.
 
+use rookery_stanza::BareJid;
+
 use std::collections::BTreeSet;
 
 use super::Checker;

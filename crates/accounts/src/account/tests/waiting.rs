@@ -159,6 +159,7 @@ fn a_message_returned_by_two_sessions_is_reported_once() {
     const GARDEN: &str = "juliet@example.com/garden";
     let (mut server, recorder) = recording_server();
     server.login(JULIET);
+    server.indicate(JULIET, ClientState::Active);
     server.send(ROMEO, &message("1"));
     for client in [CHAMBER, GARDEN] {
         server.login(client);
