@@ -1,18 +1,18 @@
 //! Roles and affiliations (XEP-0045 §5), and their wire names.
 
-/// A long-lived association with a room (§5.2), lowest first.
+/// A user's long-lived association with a room (XEP-0045 §5.2). The variants are ordered by increasing privilege.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Affiliation {
-    /// Banned.
+    /// The user is banned from the room.
     Outcast,
     /// No affiliation.
     #[default]
     None,
-    /// On the member list.
+    /// The user is on the room's member list.
     Member,
-    /// May ban and add members.
+    /// An admin, who may ban users and add members.
     Admin,
-    /// May do everything.
+    /// An owner, who has all privileges in the room.
     Owner,
 }
 
@@ -22,11 +22,11 @@ pub enum Role {
     /// Not in the room.
     #[default]
     None,
-    /// Without voice.
+    /// An occupant without voice, who may not send messages to the room.
     Visitor,
-    /// With voice.
+    /// An occupant with voice, who may send messages to the room.
     Participant,
-    /// May kick, and grant voice.
+    /// An occupant who may kick other occupants and grant voice.
     Moderator,
 }
 
@@ -41,7 +41,7 @@ impl Affiliation {
         Self::Owner,
     ];
 
-    /// The name on the wire.
+    /// The value of the `affiliation` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Outcast => "outcast",
@@ -52,7 +52,7 @@ impl Affiliation {
         }
     }
 
-    /// Parses a wire name.
+    /// Parses the value of an `affiliation` attribute.
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|it| it.as_str() == name)
     }
@@ -74,7 +74,7 @@ impl Role {
     /// All roles except `None`.
     pub(crate) const OF_OCCUPANTS: [Self; 3] = [Self::Moderator, Self::Participant, Self::Visitor];
 
-    /// The name on the wire.
+    /// The value of the `role` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::None => "none",
@@ -84,7 +84,7 @@ impl Role {
         }
     }
 
-    /// Parses a wire name.
+    /// Parses the value of a `role` attribute.
     pub fn from_name(name: &str) -> Option<Self> {
         let all = [Self::None].into_iter().chain(Self::OF_OCCUPANTS);
         all.into_iter().find(|it| it.as_str() == name)

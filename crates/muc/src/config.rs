@@ -45,7 +45,7 @@ impl Config {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first limit that is zero.
+    /// Returns an error that names the first limit that is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("most_occupants", self.most_occupants),

@@ -19,7 +19,8 @@ pub use affiliation::{Affiliation, Role};
 pub use config::{Config, ConfigError, Create};
 pub use service::{RoomAdminError, Rooms, RoomsDependencies};
 
-/// The most bytes of messages in a room's history or in a page of its archive, unless one message is larger. They are
-/// queued for the session at once, and a client asks all its rooms together, so this is a small part of
-/// `session.max_outgoing_bytes`.
+/// Maximum bytes of messages in a room's join history or in one archive page, unless a single message is larger.
+///
+/// The messages are queued for the session at once, and a client queries all its rooms together, so this limit is a
+/// small part of `session.max_outgoing_bytes`.
 const MAX_ANSWER_BYTES: usize = 256 * 1024;

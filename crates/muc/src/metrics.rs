@@ -2,7 +2,7 @@
 
 use rookery_telemetry::{CountHistogram, Counter, Gauge, Histogram, Registry};
 
-/// The metrics of this crate.
+/// The metrics of the MUC service.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     rooms: Gauge,
@@ -43,7 +43,7 @@ impl Metrics {
         }
     }
 
-    /// Creates the share of a room that is not loaded yet.
+    /// Creates a room's contribution to the gauges, which is zero until the room is loaded.
     pub(crate) fn share(&self) -> GaugeShare {
         GaugeShare {
             metrics: self.clone(),

@@ -1,12 +1,12 @@
 //! XML namespaces used by rooms.
 
-/// Joining a room, and the disco feature.
+/// The namespace of join presences, which is also the disco feature for MUC.
 pub(crate) const MUC: &str = "http://jabber.org/protocol/muc";
 /// Occupant information and status codes.
 pub(crate) const USER: &str = "http://jabber.org/protocol/muc#user";
-/// Roles and affiliations.
+/// The namespace of admin requests, which read and change roles and affiliations.
 pub(crate) const ADMIN: &str = "http://jabber.org/protocol/muc#admin";
-/// Configuration.
+/// The namespace of owner requests, which configure or destroy a room.
 pub(crate) const OWNER: &str = "http://jabber.org/protocol/muc#owner";
 /// The room configuration form.
 pub(crate) const ROOM_CONFIG: &str = "http://jabber.org/protocol/muc#roomconfig";
@@ -18,7 +18,7 @@ pub(crate) const REGISTER_FORM: &str = "http://jabber.org/protocol/muc#register"
 pub(crate) const REQUEST: &str = "http://jabber.org/protocol/muc#request";
 /// Disco feature: messages keep their `id`.
 pub(crate) const STABLE_ID: &str = "http://jabber.org/protocol/muc#stable_id";
-/// XEP-0410: disco feature.
+/// XEP-0410: the disco feature by which a room announces that it answers self-pings itself.
 pub(crate) const SELF_PING: &str = "http://jabber.org/protocol/muc#self-ping-optimization";
 /// XEP-0077: registration.
 pub(crate) const REGISTER: &str = "jabber:iq:register";
@@ -40,7 +40,7 @@ pub(crate) const MODERATION: &str = "urn:xmpp:message-moderate:1";
 pub(crate) const LEGACY_MODERATION: &str = "urn:xmpp:message-moderate:0";
 /// XEP-0424 before version 0.4.
 pub(crate) const LEGACY_RETRACTION: &str = "urn:xmpp:message-retract:0";
-/// XEP-0422, which carries the legacy moderation.
+/// XEP-0422: message fastening, whose `<apply-to/>` wraps moderation requests of the legacy protocol.
 pub(crate) const FASTENING: &str = "urn:xmpp:fasten:0";
-/// XEP-0313: queries by ids and in any order.
+/// XEP-0313: the disco feature for extended archive queries, which select by id and can reverse a page.
 pub(crate) const ARCHIVE_EXTENDED: &str = "urn:xmpp:mam:2#extended";

@@ -1,20 +1,22 @@
-//! Tracks up to which room time everything that a room has sent is settled. The next home resends only what is newer.
+//! Tracks the timestamp up to which all of a room's stanzas have been delivered. After a crash, the room's next home
+//! resends only newer messages.
 
 use std::collections::VecDeque;
 
 use rookery_delivery::InFlight;
 
-/// With more unsettled periods than this, the current one is extended.
+/// Maximum number of time periods with undelivered stanzas that are tracked separately. At the limit, the current
+/// period is extended instead of starting a new one.
 const MAX_PERIODS: usize = 8;
 
-/// The progress of one home's fan-out.
+/// Tracks which of the stanzas that a room has sent to its occupants have been delivered.
 #[derive(Debug)]
 pub(crate) struct FanOutProgress {
     /// Tracks the stanzas sent in the current period.
     current: InFlight,
-    /// The room time of the last input whose effects were sent.
+    /// Timestamp of the last input whose resulting stanzas were sent.
     sent_until: u64,
-    /// Earlier periods that are not settled, each with its end.
+    /// Earlier time periods that still have undelivered stanzas, each with its end timestamp.
     periods: VecDeque<(u64, InFlight)>,
     settled_until: u64,
 }
@@ -31,7 +33,8 @@ impl FanOutProgress {
         }
     }
 
-    /// The effects of an input are being sent, and must be counted in the result. `time` is that of a stanza.
+    /// Returns the delivery tracker to attach to the stanzas sent for one input. `time` is the input's timestamp, if
+    /// the input was a stanza.
     pub(crate) fn send(&mut self, time: Option<u64>) -> &InFlight {
         self.sent_until = time.unwrap_or(self.sent_until);
         &self.current
@@ -41,7 +44,7 @@ impl FanOutProgress {
         self.sent_until
     }
 
-    /// Ends the current period, and returns the room time up to which everything is settled.
+    /// Ends the current time period, and returns the timestamp up to which all sent stanzas have been delivered.
     pub(crate) fn settled_until(&mut self) -> u64 {
         if self.periods.len() < MAX_PERIODS {
             let period = (self.sent_until, std::mem::take(&mut self.current));
@@ -56,7 +59,7 @@ impl FanOutProgress {
         self.settled_until
     }
 
-    /// Whether everything sent is settled.
+    /// Whether all sent stanzas have been delivered.
     pub(crate) fn is_settled(&mut self) -> bool {
         self.settled_until() == self.sent_until && self.periods.is_empty() && self.current.is_over()
     }

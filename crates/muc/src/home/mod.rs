@@ -1,5 +1,7 @@
-//! Adds room time and checkpoints to a room, without I/O. Turns inputs into steps, which are written and then
-//! performed.
+//! Wraps a room with timestamps and delivery checkpoints, without I/O. Each input yields a step, whose writes are
+//! stored before its stanzas are sent.
+//!
+//! *Room time* is the timestamp that the room gives each stanza: unix milliseconds, made strictly increasing.
 
 use rookery_delivery::InFlight;
 use rookery_homes::Step as _;
@@ -11,38 +13,39 @@ use crate::progress::FanOutProgress;
 use crate::room::record::OccupiedRecord;
 use crate::room::{Append, Effect, Erasure, HistoryMessage, Moderation, Retraction, Room, Step};
 
-/// How far a room's time may be ahead of the clock, in milliseconds.
+/// How far the timestamps that a room assigns to stanzas may run ahead of the clock, in milliseconds.
 const MAX_CLOCK_LEAD_MS: u64 = 10_000;
 
 /// A busy room writes a checkpoint after this many messages, which keeps the replay after a crash short.
 const CHECKPOINT_MESSAGES: usize = 100;
 
-/// An open room.
+/// A loaded room, with the state needed to store its changes and to track which of its stanzas were delivered.
 #[derive(Debug)]
 pub(crate) struct RoomHome {
     pub(crate) room: Room,
     /// The room is not in the store yet.
     is_new: bool,
-    /// Room time of the last stanza. No two get the same time, so it is clear who was present for each message.
+    /// Timestamp of the last handled stanza. No two stanzas get the same one, so comparing it with join times shows
+    /// who was present for each message.
     last: u64,
-    /// The newest message that, like all before it, has been sent to all occupants.
+    /// Archive id of the newest message that, like all earlier ones, has been sent to all occupants.
     newest: Option<RowId>,
-    /// The newest message of the last write.
+    /// Archive id of the newest message in the last write to the store.
     said: Option<RowId>,
-    /// The run id of this node, which is written into checkpoints.
+    /// Id of this node process. Checkpoints record it, to show which process is sending for the room.
     holder: u64,
     progress: FanOutProgress,
     /// Messages appended since the last checkpoint.
     unchecked: usize,
 }
 
-/// The writes and effects of one input.
+/// The store writes that one input to a room causes, and the actions to perform once they are durable.
 #[derive(Debug, Default)]
 pub(crate) struct RoomStep {
     write: RoomWrite,
-    /// The room time up to which everything is sent once its effects are.
+    /// Timestamp up to which the room has sent everything, once this step has been performed.
     time: Option<u64>,
-    /// The step's message is part of a write in progress.
+    /// Whether this step's message is being written, and is waiting for the store to assign its archive id.
     awaits_row: bool,
     row: Option<RowId>,
     /// No further input is handled until this step is written.
@@ -55,32 +58,33 @@ pub(crate) struct RoomStep {
 #[derive(Debug)]
 pub(crate) struct LoadedRoom {
     pub(crate) room: Room,
-    /// The room time after which its occupants may have missed something.
+    /// Timestamp of the last checkpoint. Occupants may have missed stanzas that the room sent after it.
     pub(crate) unsettled_after: u64,
-    /// The messages since then.
+    /// The archived messages since the last checkpoint, which are resent to the occupants.
     pub(crate) repeated: Vec<HistoryMessage>,
-    /// The newest message of its log.
+    /// Archive id of the room's newest stored message.
     pub(crate) newest: Option<RowId>,
 }
 
-/// One write to the store: first the retractions, then the messages, then the records. If any part fails, the room is reloaded.
+/// One write to the store: first the retractions, then the messages, then the records. If any part fails, the room is
+/// reloaded.
 #[derive(Debug, Default)]
 pub(crate) struct RoomWrite {
-    /// The room is new.
+    /// Whether this write must first create the room in the store.
     pub(crate) creates: bool,
     pub(crate) records: Vec<DataWrite>,
     pub(crate) messages: Vec<PendingMessage>,
     pub(crate) retractions: Vec<Retraction>,
-    /// The room is to be deleted.
+    /// Whether this write deletes the room from the store.
     pub(crate) destroys: bool,
 }
 
-/// A message for the log.
+/// A message that is waiting to be appended to the room's archive.
 #[derive(Debug)]
 pub(crate) struct PendingMessage {
     pub(crate) append: Append,
     pub(crate) ingress: Option<IngressId>,
-    /// When the room received it, in unix milliseconds.
+    /// When the room received the message, in unix milliseconds.
     pub(crate) received: u64,
 }
 
@@ -136,7 +140,7 @@ impl rookery_homes::Step for RoomStep {
 // === impl RoomHome ===
 
 impl RoomHome {
-    /// `holder` names this run of the node, and is not 0.
+    /// Wraps a room. `holder` is the non-zero id of this node process, which is recorded in checkpoints.
     pub(crate) fn new(room: Room, is_new: bool, holder: u64) -> Self {
         Self {
             progress: FanOutProgress::new(room.checkpoint.settled_until),
@@ -167,8 +171,8 @@ impl RoomHome {
             newest,
             ..Self::new(room, false, holder)
         };
-        // Record this home as holder before it handles a stanza. A successor that checked earlier would not wait for
-        // it, and would resend that stanza.
+        // Store a checkpoint that names this node before handling any stanza. Otherwise the room's next home could
+        // find no holder, skip waiting for this one, and resend the stanza.
         let mut claim = RoomStep::default();
         if home.room.occupants() > 0 && !home.is_held() {
             home.write_checkpoint(holder, &mut claim);
@@ -186,22 +190,23 @@ impl RoomHome {
         (home, steps)
     }
 
-    /// Whether the store has an older checkpoint than it could have, now or when the fan-out is settled.
+    /// Whether the room has sent stanzas that the stored checkpoint does not cover yet.
     pub(crate) fn needs_checkpoint(&self) -> bool {
         self.is_held() && self.room.checkpoint.settled_until != self.progress.sent_until()
     }
 
-    /// Whether the stored checkpoint names this home as the holder.
+    /// Whether the room is occupied and its checkpoint names this node process as the one that sends for it.
     pub(crate) fn is_held(&self) -> bool {
         self.room.occupants() > 0 && self.room.checkpoint.holder == self.holder
     }
 
-    /// Whether everything sent has been handed to its recipients.
+    /// Whether every stanza that the room has sent has been handed to its recipients.
     pub(crate) fn is_settled(&mut self) -> bool {
         self.progress.is_settled()
     }
 
-    /// Stores how far the fan-out is settled. With `is_last`, the next home need not wait for this one.
+    /// Builds the step that stores up to which time all stanzas were delivered. `is_last` also releases the room, so
+    /// that its next home need not wait for this one.
     pub(crate) fn checkpoint(&mut self, is_last: bool) -> RoomStep {
         self.unchecked = 0;
         let (settled_until, mut step) = (self.progress.settled_until(), RoomStep::default());
@@ -225,7 +230,7 @@ impl RoomHome {
         into.write.records.append(&mut step.records);
     }
 
-    /// Removes the occupants of clients that are gone.
+    /// Removes clients whose sessions have ended from the room.
     pub(crate) fn lose(&mut self, clients: &[Jid]) -> Vec<RoomStep> {
         let lose = |client| {
             let mut step = Step::default();
@@ -235,7 +240,7 @@ impl RoomHome {
         clients.iter().map(lose).collect()
     }
 
-    /// Handles a stanza.
+    /// Timestamps a stanza and passes it to the room. Returns the resulting writes and actions.
     pub(crate) fn handle(
         &mut self,
         stanza: Stanza,
@@ -253,7 +258,7 @@ impl RoomHome {
         step
     }
 
-    /// Advances the room time. It increases strictly, unless the clock was set back.
+    /// Returns the timestamp for the next stanza. Timestamps increase strictly, unless the clock was set back.
     fn tick(&mut self, now: u64) -> u64 {
         let next = self.last + 1;
         self.last = if next > now + MAX_CLOCK_LEAD_MS {
@@ -264,7 +269,7 @@ impl RoomHome {
         self.last
     }
 
-    /// Wraps a step of the room, and adds checkpoints to it.
+    /// Converts a result of the room's state machine into a step of the home, and adds a checkpoint if one is due.
     pub(crate) fn take(&mut self, decided: Step) -> RoomStep {
         let message = decided.append.map(|append| PendingMessage {
             append,
@@ -284,7 +289,8 @@ impl RoomHome {
             then: decided.then,
             ..RoomStep::default()
         };
-        // Record this home as holder before it sends anything, so that the next home waits for it.
+        // Store a checkpoint that names this node before sending anything, so that the room's next home waits for this
+        // one to finish.
         if (step.has_writes() || step.sends()) && self.room.occupants() > 0 && !self.is_held() {
             self.write_checkpoint(self.holder, &mut step);
         }
@@ -313,7 +319,7 @@ impl RoomHome {
         all
     }
 
-    /// Records that the write of these steps is durable. `rows` are the ids of its messages.
+    /// Records that the write of these steps is durable. `rows` are the archive ids assigned to the written messages.
     pub(crate) fn written(&mut self, steps: Vec<&mut RoomStep>, rows: &[RowId]) {
         // The messages of the previous write have been sent by now.
         self.newest = self.newest.max(self.said);
@@ -323,8 +329,8 @@ impl RoomHome {
         }
     }
 
-    /// Returns the effects of a durable step. Their permits must be counted in the second result until they are
-    /// settled.
+    /// Returns the output of a step whose writes are durable, and a delivery tracker. The caller must attach the
+    /// tracker to every stanza that it sends, so that checkpoints wait for their delivery.
     pub(crate) fn perform(&mut self, step: RoomStep, now: u64) -> (Vec<RoomOutput>, &InFlight) {
         let mut out = Vec::new();
         for effect in step.then {
@@ -365,8 +371,8 @@ impl RoomHome {
                 mut is_history,
             } => {
                 if let Some(row) = row.filter(|row| Some(*row) <= self.newest) {
-                    // It was resent after a crash, and has been replayed. But the crash may have lost its sender's
-                    // join.
+                    // The sender resent this message after a crash, and the occupants already got it from the replay.
+                    // Reflect it only to sender clients that rejoined later, which the replay missed.
                     (to, is_history) = (self.room.rejoined_senders(&stanza, row.time()), false);
                     if to.is_empty() {
                         return;

@@ -13,8 +13,8 @@ use crate::ns;
 // === impl Room ===
 
 impl Room {
-    /// Tells the occupants who see real JIDs (XEP-0045 §9.3, §10.3, §10.6). OMEMO clients keep their list of
-    /// recipients by these messages (XEP-0384 §5.8.1).
+    /// Announces an account's affiliation to the occupants who may see real JIDs (XEP-0045 §9.3, §10.3, §10.6). OMEMO
+    /// clients update their recipient lists from these messages (XEP-0384 §5.8.1).
     pub(super) fn announce_affiliation(&self, account: &BareJid, step: &mut Step) {
         let mut item = Element::new("item", ns::USER)
             .with_attribute("affiliation", self.affiliations.of(account).as_str())

@@ -33,7 +33,8 @@ pub(crate) struct AffiliationEntry {
 // === impl Affiliations ===
 
 impl Affiliations {
-    /// The affiliation of an account. One without an affiliation is an outcast if its domain is banned (§9.2).
+    /// The affiliation of an account. An account without its own affiliation is an outcast if its domain is banned
+    /// (§9.2).
     pub(crate) fn of(&self, account: &BareJid) -> Affiliation {
         self.entry(account)
             .map_or(Affiliation::None, |it| it.affiliation)

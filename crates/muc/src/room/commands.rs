@@ -9,7 +9,7 @@ use super::step::Step;
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 
-/// The commands of every room.
+/// The ad-hoc commands (XEP-0050) that every room offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RoomCommand {
     ListHats,
@@ -21,7 +21,7 @@ pub(super) enum RoomCommand {
     EraseMessages,
 }
 
-/// The next stage of a command.
+/// The next stage of an ad-hoc command: a form to fill in, or completion.
 pub(super) enum CommandStage {
     /// The requester must fill in this form.
     Ask(Form),

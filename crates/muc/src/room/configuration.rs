@@ -224,7 +224,7 @@ impl Room {
         step.destroys = true;
     }
 
-    /// Stores the configuration. Public rooms get a search term, by which disco#items finds them.
+    /// Stores the room's configuration. Public rooms are indexed by name, so that disco#items can list them.
     pub(super) fn write_settings(&self, step: &mut Step) {
         let is_found = self.settings.access.is_public && !self.is_locked;
         let term = is_found.then(|| Term {

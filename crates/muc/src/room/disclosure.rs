@@ -8,8 +8,8 @@ use crate::affiliation::Affiliation;
 // === impl Room ===
 
 impl Room {
-    /// Whether the user may see all that an occupant sees. Membership does not replace the password (XEP-0045 §7.2.5),
-    /// but administrators count without it.
+    /// Whether the user may see everything that an occupant sees. In a password-protected room an absent member may
+    /// not (XEP-0045 §7.2.5), but an absent admin or owner may.
     pub(super) fn is_insider(&self, user: &Jid) -> bool {
         let required = match self.settings.access.password {
             Some(_) => Affiliation::Admin,
@@ -18,7 +18,7 @@ impl Room {
         self.occupants.of(user).is_some() || self.affiliation(user) >= required
     }
 
-    /// Whether the user could enter without membership and without a password.
+    /// Whether the user could join the room without being a member and without a password.
     pub(super) fn is_open_to(&self, user: &Jid) -> bool {
         let access = &self.settings.access;
         !self.is_locked

@@ -45,7 +45,7 @@ impl Room {
         match query.attribute("node") {
             None | Some("") => {}
             Some(OWN_NICK) => return Ok(self.own_nick(from)),
-            // §18.1.1: this error means that no namespace is filtered.
+            // XEP-0045 §18.1.1: `service-unavailable` tells the client that the room allows all namespaces.
             Some(TRAFFIC) => return refuse(Condition::ServiceUnavailable),
             Some(node) => return self.about_command(node, from),
         }
@@ -154,7 +154,7 @@ impl Room {
         }
     }
 
-    /// Lists the occupants (§6.5), or the commands.
+    /// Answers disco#items with the room's occupants (§6.5), or with its ad-hoc commands for the commands node.
     pub(super) fn items(&self, query: &Element, from: &Jid) -> Element {
         if query.attribute("node") == Some(names::COMMANDS) {
             return self.commands(from);

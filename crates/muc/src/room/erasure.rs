@@ -11,25 +11,26 @@ use super::step::{Effect, Erasure, Moderation, Step};
 use super::{Room, StanzaResult, refuse};
 use crate::affiliation::Affiliation;
 
-/// The command's node.
+/// The node of the ad-hoc command that erases a user's messages.
 pub(crate) const NODE: &str = "urn:rookery:muc:erase-messages";
 /// The form field for the author of the messages.
 const AUTHOR_FIELD: &str = "jid";
-/// Clients get retractions for this many of the newest messages. The archive loses all of them.
+/// An erasure removes all of a user's messages from the archive, but sends clients retractions only for this many of
+/// the newest.
 const MAX_ANNOUNCED_RETRACTIONS: usize = 100;
 
-/// Builds the form, prefilled with the requester's JID.
+/// Builds the form of the erase command, prefilled with the requester's JID.
 pub(super) fn form(from: &Jid) -> Form {
     let whose = Field::new(AUTHOR_FIELD)
         .with_type(FieldType::JidSingle)
-        .with_label("Whose messages are erased, for good")
+        .with_label("User whose messages are permanently erased")
         .with_value(from.bare().to_string());
     let form = Form::of_kind(FormType::Form, NODE).with_title("Erase somebody's messages");
     form.with_field(whose.required())
 }
 
 impl Room {
-    /// Starts the erasure. The request is answered with `done` when it completes.
+    /// Starts to erase a user's archived messages. On completion, the request is answered with the payload `done`.
     pub(super) fn erase(
         &mut self,
         form: &Form,
@@ -44,7 +45,7 @@ impl Room {
             .and_then(|jid| self.account_of(jid));
         let account = match account {
             Some(account) => account,
-            // Another error would tell outsiders which nicknames are in use.
+            // Answer `forbidden` here too: `bad-payload` would reveal to outsiders which nicknames are in use.
             None if !self.is_insider(from) => return refuse(Condition::Forbidden),
             None => return bad_payload(),
         };
@@ -98,7 +99,7 @@ impl Room {
     }
 }
 
-/// Builds the command that the service sends to a room on behalf of an operator.
+/// Builds the ad-hoc command that erases an account's messages, which the service sends on behalf of an operator.
 pub(crate) fn command(account: &str) -> Element {
     let whose = Field::new(AUTHOR_FIELD).with_value(account.to_owned());
     let form = Form::of_kind(FormType::Submit, NODE).with_field(whose);

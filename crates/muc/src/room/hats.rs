@@ -17,7 +17,7 @@ use crate::ns;
 
 /// Maximum number of hats per room.
 const MAX_HATS: usize = 100;
-/// Maximum size of a title, and of a URI.
+/// Maximum size of a hat's title, and of its URI.
 const MAX_FIELD_BYTES: usize = 1000;
 
 const TITLE: &str = "hats#title";
@@ -33,7 +33,7 @@ pub(crate) struct Hats(BTreeMap<Box<str>, Hat>);
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Hat {
     pub(crate) title: String,
-    /// The hue of its colour, in degrees.
+    /// The hue of the hat's colour, in degrees.
     pub(crate) hue: Option<String>,
     pub(crate) wearers: BTreeSet<BareJid>,
 }
@@ -108,7 +108,7 @@ impl Hats {
         table(ns::HATS_COMMANDS, "Who has which hat", &columns, rows)
     }
 
-    /// A field to choose a hat.
+    /// Builds the form field that lists the room's hats for selection.
     fn choice(&self) -> Field {
         let field = Field::new(URI).with_type(FieldType::ListSingle);
         let field = field.with_label("Hat").required();
@@ -212,7 +212,7 @@ impl Room {
         }
     }
 
-    /// Takes all hats from an account that is removed.
+    /// Unassigns all hats from a deleted account.
     pub(super) fn take_hats(&mut self, account: &BareJid, step: &mut Step) {
         let hats = self.hats.0.clone().into_iter();
         for (uri, mut hat) in hats.filter(|(_, hat)| hat.wearers.contains(account)) {
@@ -238,7 +238,7 @@ impl Room {
     }
 }
 
-/// The hat that a form describes.
+/// Validates a submitted form and builds the hat that it describes. The wearers are taken from `known`.
 fn new_hat(uri: &str, form: &Form, known: Hat) -> Result<Hat, Box<StanzaError>> {
     let title = form.value(TITLE).map(str::trim).unwrap_or_default();
     let hue = form.value(HUE).map(str::trim).filter(|hue| !hue.is_empty());

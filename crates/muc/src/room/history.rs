@@ -10,7 +10,7 @@ use super::Room;
 use super::step::Step;
 use crate::{MAX_ANSWER_BYTES, ns};
 
-/// The last messages of a room, as they were sent.
+/// The most recent messages of a room, in their broadcast form, which are sent to joining users.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     messages: VecDeque<HistoryMessage>,
@@ -30,14 +30,14 @@ pub struct HistoryLimits {
     pub characters: Option<usize>,
     /// Maximum number of messages.
     pub stanzas: Option<usize>,
-    /// Only those received at this time or later, in unix milliseconds.
+    /// Only messages received at this time or later, in unix milliseconds.
     pub since: Option<u64>,
 }
 
 // === impl History ===
 
 impl History {
-    /// Appends a message, and keeps at most `most`.
+    /// Appends a message, and drops the oldest ones so that at most `most` remain.
     pub(crate) fn push(&mut self, stanza: Stanza, received: u64, most: usize) {
         self.messages.push_back(HistoryMessage { stanza, received });
         while self.messages.len() > most {
@@ -105,7 +105,8 @@ impl Room {
         step
     }
 
-    /// The clients of a message's sender whose joins are newer than the message, so that no replay has reached them.
+    /// The sender's clients that joined after this message was received. The replay after a crash skips them, so they
+    /// have not seen its reflection.
     pub(crate) fn rejoined_senders(&self, message: &Stanza, received: u64) -> Vec<Jid> {
         let nick = message.from.as_ref().and_then(Jid::resource);
         let clients = self.occupants.clients();

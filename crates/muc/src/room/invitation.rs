@@ -36,7 +36,7 @@ impl Room {
         if self.handle_form(stanza, from, step)? {
             return Ok(());
         }
-        // §17.1, rule 1
+        // XEP-0045 §17.1, rule 1: any other non-groupchat message to the room is rejected.
         refuse(Condition::BadRequest)
     }
 
@@ -124,7 +124,7 @@ impl Room {
         } else {
             self.occupants.of_account(&account).next()
         };
-        // An error would tell anybody whether an account is in the room.
+        // Drop the decline silently if the inviter is absent: an error would reveal whether an account is in the room.
         if let Some(inviter) = inviter {
             step.fan(message, inviter.jids());
         }

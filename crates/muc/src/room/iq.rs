@@ -61,7 +61,7 @@ impl Room {
         Ok(())
     }
 
-    /// Passes on a query of the archive (XEP-0313 §5.1.2).
+    /// Checks the requester's access to the archive, and queues the query for the service to answer (XEP-0313 §5.1.2).
     fn ask_archive(&self, stanza: &Stanza, from: &Jid, step: &mut Step) -> StanzaResult {
         if !self.discloses_archive_to(from) {
             return refuse(Condition::Forbidden);
@@ -88,7 +88,8 @@ impl Room {
                 self.answer_of_account(stanza, (from, to), step);
                 return Ok(());
             }
-            // §6.6; XEP-0410 §"Performing a Self-Ping".
+            // A non-occupant gets `bad-request` for disco (§6.6), and otherwise `not-acceptable`, which tells a
+            // self-pinging client that it is not joined (XEP-0410).
             let is_disco = stanza
                 .names()
                 .iter()

@@ -13,7 +13,7 @@ use super::{Room, StanzaResult, refuse};
 use crate::affiliation::{Affiliation, Role};
 use crate::ns;
 
-/// How many joins the next home announces again at most.
+/// Maximum number of recent joins that are announced again when a room is reopened.
 const MAX_REPEATED_JOINS: usize = 100;
 
 /// How many admins may join beyond the occupant limit (§7.2.9).
@@ -48,7 +48,7 @@ impl Room {
             return Ok(());
         }
         let Some(x) = x else {
-            // §7.2.17
+            // §7.2.17: presence without `<x/>` from a non-occupant is not a join, so answer it with a kick.
             step.then
                 .extend(presence::not_in_the_room(stanza).map(Effect::Send));
             return Ok(());
@@ -101,7 +101,7 @@ impl Room {
         };
         write_occupant(&occupant, &client, step);
         if self.occupants.is_empty() {
-            // The home writes the first checkpoint.
+            // Reset the checkpoint for the first occupant. The room's home stores it, so no write is needed here.
             self.checkpoint = OccupiedRecord {
                 settled_until: now.saturating_sub(1),
                 ..OccupiedRecord::default()
@@ -169,7 +169,8 @@ impl Room {
         step.send(self.subject_message().with_to(to.clone()));
     }
 
-    /// Announces again the joins after this room time, which the former home may not have announced.
+    /// Announces again the joins after this timestamp, because the room's previous home may have crashed before
+    /// announcing them.
     pub(crate) fn replay_joins(&self, after: u64) -> Step {
         let mut step = Step::default();
         let mut recent: Vec<_> = self.occupants.clients().collect();

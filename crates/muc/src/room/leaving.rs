@@ -24,8 +24,8 @@ impl Room {
     pub(super) fn handle_client_error(&mut self, from: &Jid, stanza: &Stanza, step: &mut Step) {
         let error = stanza.child("error", names::CLIENT).ok().flatten();
         match error.map(|error| StanzaError::parse(&error).condition) {
-            // A block list answers a private message with the same error (XEP-0191 §3.3). A client that is really gone
-            // also bounces a message from the room itself.
+            // `service-unavailable` may only mean that the user blocks private messages (XEP-0191 §3.3). Probe with a
+            // message from the room itself, which bounces only if the client is really gone.
             Some(Condition::ServiceUnavailable)
                 if self.may_answer_private_message(from, stanza) =>
             {

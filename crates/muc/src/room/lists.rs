@@ -23,7 +23,7 @@ pub(super) struct ChangeOrigin {
     /// The actor's nickname.
     actor: Option<String>,
     pub(super) reason: Option<String>,
-    /// The actor is not the affected user, who is therefore notified even when absent.
+    /// Whether someone other than the affected user made the change. If so, that user is notified even when absent.
     is_by_others: bool,
 }
 
@@ -184,7 +184,7 @@ impl Room {
         entry.reason = None;
         if entry.affiliation == Affiliation::Outcast {
             entry.reason.clone_from(&decision.reason);
-            // §9.1
+            // §9.1: a banned user loses the reserved nickname.
             entry.nick = None;
         }
         if entry.affiliation != before {
@@ -238,7 +238,8 @@ impl Room {
         let role = if is_demoted {
             usual
         } else if now == before {
-            // Reserving a nickname does not give back the voice that a moderator took.
+            // The affiliation is unchanged, as when a nickname is reserved. Keep the role, so that a muted user does
+            // not regain voice.
             occupant.role
         } else {
             occupant.role.max(usual)
@@ -305,7 +306,7 @@ impl ItemChange {
                             Ok(jid) => jid.bare(),
                             Err(_) => return refuse(Condition::JidMalformed),
                         },
-                        // Some clients name the occupant.
+                        // Some clients identify the user by nickname instead of by JID.
                         None => match nick.as_deref().and_then(|nick| room.occupants.named(nick)) {
                             Some(occupant) => occupant.account.clone(),
                             None => return refuse(Condition::BadRequest),
@@ -314,7 +315,7 @@ impl ItemChange {
                     let nick = nick.filter(|_| item.attribute("jid").is_some());
                     ItemChange::Affiliation(account, affiliation, nick)
                 }
-                // §17.4, rule 4
+                // §17.4, rule 4: an item must have either a role or an affiliation, but not both.
                 _ => return refuse(Condition::BadRequest),
             },
         )

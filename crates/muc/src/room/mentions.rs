@@ -12,7 +12,7 @@ use super::occupants::Occupant;
 use super::step::{Effect, Step};
 
 const MENTIONS: &str = "urn:xmpp:mmn:0";
-/// XEP-0372.
+/// The namespace of references (XEP-0372), with which clients mark mentions.
 const REFERENCE: &str = "urn:xmpp:reference:0";
 /// Maximum number of mentions per message.
 const MAX_MENTIONS: usize = 50;

@@ -18,7 +18,8 @@ use crate::affiliation::Role;
 /// The burst size, in seconds' worth of the average message rate.
 const BURST_SECONDS: u64 = 10;
 
-/// Message rate limiter: for each occupant id, when its used allowance is paid back, in unix milliseconds.
+/// Limits each occupant's message rate. Maps an occupant id to the time, in unix milliseconds, at which the occupant's
+/// burst allowance is full again.
 #[derive(Debug, Default)]
 pub(super) struct MessageRateLimiter(HashMap<Box<str>, u64>);
 
@@ -145,7 +146,7 @@ impl Room {
     }
 }
 
-/// The retraction that a message requests of one of its sender's own (XEP-0424 §5.1).
+/// Parses a request by the sender to retract one of their own messages, if the message is one (XEP-0424 §5.1).
 fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<Retraction> {
     let retract = message.child(Retract::NAME, names::RETRACTION).ok()??;
     let id = message.id.as_deref().unwrap_or_default();
@@ -156,7 +157,7 @@ fn own_retraction(message: &Stanza, sender: &Occupant, now: u64) -> Option<Retra
     })
 }
 
-/// Whether a message is archived: it has no hint against that, and more content than a chat state.
+/// Whether a message should be archived: it has no no-store hint, and has more content than a chat state.
 pub(super) fn is_archived(message: &Stanza) -> bool {
     let is_hint = |name| message.has(name, names::HINTS);
     if is_hint("no-store") || is_hint("no-permanent-store") {

@@ -71,13 +71,13 @@ use subject::Subject;
 /// The configuration that all rooms of a service share.
 #[derive(Clone, Debug)]
 pub struct SharedRoomConfig {
-    /// The limits.
+    /// The reloadable `[muc]` settings.
     pub config: rookery_lifecycle::Settings<Config>,
     /// The secret, stable key from which occupant ids are derived (XEP-0421).
     pub secret: Vec<u8>,
 }
 
-/// A room.
+/// A multi-user chat room, as a state machine without I/O.
 #[derive(Debug)]
 pub struct Room {
     jid: BareJid,
@@ -92,15 +92,15 @@ pub struct Room {
     /// The vCard and the hash of its avatar (XEP-0486).
     vcard: Option<vcard::VCard>,
     hats: hats::Hats,
-    /// Nobody has joined yet.
+    /// Whether the room has just been created and nobody has joined it yet.
     is_new: bool,
-    /// When a join created it, in unix milliseconds; 0 if unknown. Tells it from an earlier room of the same name.
+    /// When a join created the room, in unix milliseconds; 0 if unknown. Distinguishes the room from an earlier one of
+    /// the same name.
     pub(crate) created: u64,
     /// Deleted accounts whose affiliations and hats are still to be removed.
     removed: Vec<BareJid>,
-    /// The message rate limiter.
     pace: message::MessageRateLimiter,
-    /// The home's checkpoint, as stored or about to be stored.
+    /// The room's delivery checkpoint, as stored or about to be stored.
     pub(crate) checkpoint: record::OccupiedRecord,
 }
 
@@ -221,13 +221,14 @@ impl Room {
         self.settings.talk.history
     }
 
-    /// The history for a joining user.
+    /// The discussion history to send to a joining user, within the requested limits.
     pub(crate) fn earlier(&self, wanted: HistoryLimits) -> Vec<Stanza> {
         let most = self.settings.talk.history;
         self.history.select(&self.jid, wanted, most)
     }
 
-    /// Handles a stanza for the room or an occupant. `session` is the sender's; `now` is in unix milliseconds.
+    /// Handles a stanza addressed to the room or to an occupant. `session` is the sender's session id, and `now` is in
+    /// unix milliseconds.
     pub fn handle(&mut self, stanza: Stanza, session: u64, now: u64) -> Step {
         let mut step = Step::default();
         let (Some(from), Some(to)) = (stanza.from.clone(), stanza.to.clone()) else {
@@ -257,7 +258,8 @@ impl Room {
         match kind {
             PresenceType::Available if to.is_bare() => refuse(Condition::JidMalformed), // §7.2.1
             PresenceType::Available => self.available(stanza, (from, to), by, step),
-            // The departure of an earlier session, which the join of the next one has overtaken.
+            // Ignore a late unavailable presence from an earlier session: the same JID has already rejoined with a new
+            // session.
             PresenceType::Unavailable
                 if by.0 > 0 && self.is_former(from, BindStatus::Session(SessionId(by.0))) =>
             {
@@ -338,9 +340,9 @@ impl Room {
 /// A summary of a room for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overview {
-    /// The display name.
+    /// The room's display name.
     pub name: String,
-    /// The description.
+    /// The room's description.
     pub description: String,
     /// The names of the enabled settings, such as `public`.
     pub settings: Vec<&'static str>,

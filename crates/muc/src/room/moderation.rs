@@ -137,7 +137,7 @@ fn legacy_notice(row: RowId, moderated: &Element, reason: Option<&Element>) -> E
         .with_child(legacy)
 }
 
-/// `<retracted/>` (XEP-0424 §4).
+/// Builds the `<retracted/>` tombstone that replaces a message in the archive (XEP-0424 §4).
 pub(super) fn tombstone(id: &str, now: u64, moderated: Option<Element>) -> Element {
     let retracted = Retracted {
         id: id.into(),

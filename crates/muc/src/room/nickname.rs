@@ -19,8 +19,8 @@ impl Room {
         Ok(())
     }
 
-    /// An occupant takes another nickname, with all clients. A client that `is_joining` gets its own presence after
-    /// the other occupants', as on any join (§7.2.2).
+    /// Changes an occupant's nickname for all of its clients. With `is_joining`, the requesting client gets its
+    /// self-presence later, in the join sequence (§7.2.2).
     pub(super) fn change_nick(
         &mut self,
         stanza: &Stanza,

@@ -32,14 +32,14 @@ pub(crate) struct Occupant {
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub(crate) jid: Jid,
-    /// The last presence, without elements reserved to the room.
+    /// The client's last presence, without the elements that only the room may add.
     pub(crate) presence: Stanza,
-    /// When it joined, in unix milliseconds.
+    /// When the client joined, in unix milliseconds.
     pub(crate) since: u64,
-    /// The id of its session; 0 if unknown.
+    /// The id of the client's session; 0 if unknown.
     pub(crate) session: u64,
-    /// Whether it was sent a private message, so that an error from its server may concern that message only. Not
-    /// stored.
+    /// Whether the client was sent a private message. If so, a bounce may concern only that message and does not prove
+    /// that the client is gone. This flag is not stored.
     pub(crate) has_private_messages: bool,
 }
 
@@ -58,7 +58,7 @@ impl Occupants {
         self.by_nick.values()
     }
 
-    /// All clients.
+    /// All clients in the room, each with its occupant.
     pub(crate) fn clients(&self) -> impl Iterator<Item = (&Occupant, &Client)> {
         let clients = |occupant: &'_ Occupant| occupant.clients.len();
         debug_assert_eq!(self.nicks.len(), self.iter().map(clients).sum::<usize>());

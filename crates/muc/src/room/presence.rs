@@ -38,7 +38,7 @@ pub(crate) struct PresenceDetails {
     pub(crate) own_codes: Vec<u16>,
     /// The new nickname (§7.6).
     pub(crate) nick: Option<String>,
-    /// The actor's nickname.
+    /// The nickname of the moderator or admin who caused the change.
     pub(crate) actor: Option<String>,
     pub(crate) reason: Option<String>,
 }
@@ -207,12 +207,12 @@ pub(crate) fn is_of_room(namespace: &str) -> bool {
     matches!(namespace, ns::MUC | ns::USER | ns::OCCUPANT_ID | ns::HATS)
 }
 
-/// `<status/>`.
+/// Builds a `<status/>` element with this MUC status code.
 pub(crate) fn code_of(code: u16) -> Element {
     Element::new("status", ns::USER).with_attribute("code", code.to_string())
 }
 
-/// XEP-0421: `<occupant-id/>`.
+/// Builds an `<occupant-id/>` element (XEP-0421).
 pub(crate) fn occupant_id(id: &str) -> Element {
     Element::new("occupant-id", ns::OCCUPANT_ID).with_attribute("id", id.to_owned())
 }

@@ -17,7 +17,7 @@ use super::vcard::VCard;
 use super::{Room, SharedRoomConfig};
 use crate::affiliation::{Affiliation, Role};
 
-/// The kinds of all records.
+/// All kinds of records that a room stores.
 pub(crate) const KINDS: &[&str] = &[
     RoomRecord::KIND,
     AffiliationRecord::KIND,
@@ -29,10 +29,10 @@ pub(crate) const KINDS: &[&str] = &[
     removal::REMOVED,
 ];
 
-/// The kinds of records that name accounts.
+/// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
 pub(crate) const LISTS: &[&str] = &[AffiliationRecord::KIND, HatRecord::KIND];
 
-/// Defines a record that is its own protobuf message.
+/// Implements the storage `Record` trait for a protobuf message type.
 macro_rules! record {
     ($name:ident, $what:literal) => {
         impl rookery_storage::record::Record for $name {
@@ -81,21 +81,22 @@ pub(crate) struct OccupantRecord {
     session: u64,
 }
 
-/// The checkpoint of an occupied room. It also lets other nodes find the room if its node fails.
+/// The delivery checkpoint of an occupied room. The record also lets other nodes find and reopen the room if its node
+/// fails.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct OccupiedRecord {
-    /// The number of occupants when it was written.
+    /// The number of occupants when the checkpoint was written. Currently always written as 1.
     #[prost(uint32, tag = "1")]
     pub(crate) occupants: u32,
-    /// The room time up to which every occupant has been handed everything. 0 from a version that did not record it.
+    /// Timestamp up to which all of the room's stanzas were delivered. 0 if written by a version without this field.
     #[prost(uint64, tag = "2")]
     pub(crate) settled_until: u64,
-    /// The run of the node that may be sending for the room; 0 if the last home has closed.
+    /// Id of the node process that may still be sending for the room; 0 if the room's last home closed cleanly.
     #[prost(uint64, tag = "3")]
     pub(crate) holder: u64,
 }
 
-/// The subject.
+/// The stored subject of a room.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct SubjectRecord {
     #[prost(bytes = "vec", tag = "1")]
@@ -104,14 +105,14 @@ pub(crate) struct SubjectRecord {
     since: u64,
 }
 
-/// The vCard.
+/// The stored vCard of a room.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct CardRecord {
     #[prost(string, tag = "1")]
     card: String,
 }
 
-/// A hat; its URI is the name of the record.
+/// A stored hat (XEP-0317). The record's name is the hat's URI.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct HatRecord {
     #[prost(string, tag = "1")]

@@ -12,7 +12,7 @@ use crate::affiliation::Affiliation;
 use crate::ns;
 
 const NICK: &str = "muc#register_roomnick";
-/// Which messages notify an absent member. This field is not standard.
+/// Non-standard form field that selects whether an absent member is notified of all messages or only of mentions.
 const NOTIFY_FIELD: &str = "muc#register_notify";
 const ALL: &str = "all";
 const ALLOW: &str = "muc#register_allow";
@@ -44,12 +44,12 @@ impl Room {
             .with_field(
                 Field::new(NOTIFY_FIELD)
                     .with_type(FieldType::ListSingle)
-                    .with_label("What you hear of while you are away")
+                    .with_label("Notifications while you are not in the room")
                     .with_value(if entry.notifies_all { ALL } else { "mentions" })
                     .with_option("Messages that mention you", "mentions")
                     .with_option("Everything", ALL),
             );
-        let text = "Choose the nickname that nobody else shall have in this room.";
+        let text = "Choose a nickname to reserve in this room.";
         let instructions = Element::new("instructions", ns::REGISTER).with_text(text);
         Ok(query.with_child(instructions).with_child(form.to_element()))
     }
@@ -79,7 +79,7 @@ impl Room {
             return refuse(Condition::BadRequest);
         };
         let nick = address.resource().unwrap_or_default();
-        // In these rooms membership grants entry or voice.
+        // In members-only and moderated rooms, membership grants entry or voice, so an admin must approve it.
         let needs_approval =
             self.settings.access.is_members_only || self.settings.talk.is_moderated;
         if needs_approval && affiliation < Affiliation::Member {

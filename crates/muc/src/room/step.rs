@@ -1,4 +1,4 @@
-//! The result of one input to a room: writes and effects.
+//! The result of one input to a room: store writes, and the actions to perform after them.
 
 use rookery_stanza::{Jid, RowId, Stanza};
 use rookery_storage::record::Record;
@@ -6,22 +6,22 @@ use rookery_storage::{DataWrite, Term};
 
 use super::history::HistoryLimits;
 
-/// The result of one input. The effects in `then` run only after its writes are durable.
+/// The result of one input to a room. The actions in `then` are performed only after the writes are durable.
 #[derive(Debug, Default)]
 pub struct Step {
     /// Changes to the room's records.
     pub records: Vec<DataWrite>,
-    /// A message for the room's log.
+    /// A message to append to the room's archive.
     pub append: Option<Append>,
     /// An author's retraction of an archived message.
     pub retraction: Option<Retraction>,
-    /// The effects, in order.
+    /// The actions to perform, in order, once the writes are durable.
     pub then: Vec<Effect>,
     /// The room is destroyed, and all its data deleted.
     pub destroys: bool,
 }
 
-/// A message for the room's log.
+/// A message to append to the room's archive, with its sender.
 #[derive(Clone, Debug)]
 pub struct Append {
     /// The message in its archived form.
@@ -30,7 +30,7 @@ pub struct Append {
     pub with: Jid,
 }
 
-/// An action that a room requests.
+/// An action that a room asks its home to perform, such as sending a stanza.
 #[derive(Debug)]
 pub enum Effect {
     /// Sends a stanza.
@@ -39,11 +39,11 @@ pub enum Effect {
     Fan(Stanza, Vec<Jid>),
     /// Broadcasts the step's message, with its stanza id if it was archived.
     Reflect {
-        /// The message.
+        /// The message to broadcast.
         stanza: Stanza,
-        /// The recipients.
+        /// The full JIDs of the clients that receive the message.
         to: Vec<Jid>,
-        /// Whether to add it to the discussion history.
+        /// Whether to add the message to the discussion history.
         is_history: bool,
     },
     /// Notifies these absent members of the step's message.
@@ -52,7 +52,7 @@ pub enum Effect {
     History(Jid, HistoryLimits),
     /// Answers a request to the room's archive.
     Archive {
-        /// The request.
+        /// The archive query IQ.
         request: Stanza,
         /// Whether the requester may see real JIDs.
         sees_jids: bool,
@@ -68,7 +68,7 @@ pub enum Effect {
 pub struct Retraction {
     /// The message's id in the archive.
     pub row: RowId,
-    /// If set, the message must have this occupant id.
+    /// If set, the message is retracted only if its sender has this occupant id.
     pub sender: Option<String>,
     /// The tombstone that replaces the message.
     pub tombstone: rookery_xml::Element,
@@ -85,7 +85,7 @@ pub struct Moderation {
     pub by: Jid,
 }
 
-/// The erasure of all messages of one user.
+/// A request to erase all archived messages of one user.
 #[derive(Debug)]
 pub struct Erasure {
     /// The author's occupant id.
@@ -115,7 +115,7 @@ impl Step {
         }
     }
 
-    /// Puts a record.
+    /// Adds a write that stores a record of the room.
     pub(crate) fn put<R: Record>(&mut self, kind: &'static str, name: &str, record: &R) {
         self.put_with(kind, name, record, Vec::new());
     }

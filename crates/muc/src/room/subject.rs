@@ -13,9 +13,9 @@ use crate::affiliation::Role;
 /// The subject of a room.
 #[derive(Clone, Debug)]
 pub(crate) struct Subject {
-    /// The message that set it, as it was broadcast.
+    /// The message that set the subject, as it was broadcast.
     pub(crate) message: Stanza,
-    /// When it was set, in unix milliseconds.
+    /// When the subject was set, in unix milliseconds.
     pub(crate) since: u64,
 }
 

@@ -13,7 +13,8 @@ const ALLOW: &str = "muc#request_allow";
 const NICK: &str = "muc#roomnick";
 
 impl Room {
-    /// Handles a data form sent in a message. Returns whether the room knows its type.
+    /// Handles a voice request or an approval form sent in a message. Returns false if the message has no form of a
+    /// known type.
     pub(super) fn handle_form(
         &mut self,
         stanza: &Stanza,

@@ -152,7 +152,7 @@ impl Rooms {
         }
         let query = Element::new("query", ns::OWNER).with_child(destroy);
         self.ask(room, query)?;
-        // An occupant may create the room again at once.
+        // Compare creation times, because a former occupant may recreate the room immediately after it is destroyed.
         let is_gone = async || match self.read(room).await {
             Ok(now) => now.created != created,
             Err(error) => matches!(error, RoomAdminError::NoRoom(_)),
@@ -216,7 +216,8 @@ impl Rooms {
             .map_err(|_| RoomAdminError::TooLate)?
     }
 
-    /// Sends a request from the service to a room. The response may reach any node and is ignored.
+    /// Sends an IQ from the service's JID to a room. The response may reach any node and is ignored, so callers poll
+    /// the store for the result.
     fn ask(&self, room: &BareJid, query: Element) -> Result<(), RoomAdminError> {
         let context = self.context()?;
         let service = Jid::from_parts(None, room.domain(), None);

@@ -104,7 +104,8 @@ async fn put(
     })
 }
 
-/// Keeps the rows at the requested end that fit into an answer, and at least one (XEP-0313 §4.3.1).
+/// Truncates an archive page to the byte limit of a response. Keeps the messages at the requested end, and at least
+/// one (XEP-0313 §4.3.1).
 fn shorten(page: &mut Page, end: End) {
     let mut bytes = 0;
     let fits = |row: &&Row| {
@@ -123,7 +124,7 @@ fn shorten(page: &mut Page, end: End) {
     }
 }
 
-/// Removes the sender's real JID from a row.
+/// Removes the sender's real JID from an archived message.
 fn anonymous(mut row: Row) -> Row {
     if let Ok(mut message) = Stanza::parse_again(row.payload.clone()) {
         message.retain(|child| !child.is("x", ns::USER));
@@ -131,7 +132,7 @@ fn anonymous(mut row: Row) -> Row {
         message.write(&mut payload);
         row.payload = payload.into();
     } else {
-        // A row that cannot be parsed is not shown.
+        // Clear a message that cannot be parsed, because it might reveal the real JID.
         row.payload.clear();
     }
     row

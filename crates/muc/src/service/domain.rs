@@ -37,7 +37,8 @@ const FEATURES: [&str; 8] = [
 ];
 
 impl OpenedService {
-    /// Opens the occupied rooms whose homes are here now, so that their occupants see who is gone.
+    /// Loads the occupied rooms that this node is now responsible for, so that they remove and announce the occupants
+    /// whose sessions have ended.
     pub(super) fn wake_rooms(&self) {
         let (context, homes) = (Arc::clone(&self.context), Arc::clone(&self.homes));
         let wake = async move {
@@ -65,7 +66,7 @@ impl OpenedService {
 }
 
 impl RoomContext {
-    /// Makes a room's home, on any node, open it. The probe has no other effect (§17.2).
+    /// Sends a presence probe to a room, so that the responsible node loads it. Rooms otherwise ignore probes (§17.2).
     pub(super) fn wake(&self, room: &BareJid) {
         let wake = Stanza::presence(PresenceType::Probe).with_to(room.to_jid());
         let domain = Jid::from_parts(None, room.domain(), None).ok();
@@ -100,7 +101,7 @@ impl RoomContext {
     }
 }
 
-/// The payload of the response; the outer `None` if the stanza gets no response.
+/// Handles a stanza to the MUC domain. Returns `None` if it gets no response, and `Some(None)` for an empty IQ result.
 async fn answer(
     context: &RoomContext,
     stanza: &Stanza,
@@ -193,7 +194,7 @@ async fn items(
     })
 }
 
-/// Selects the requested page.
+/// Selects the page of the room list that a result set request (XEP-0059) asks for.
 fn page<'a>(
     rooms: &'a [NamedRoom],
     request: &SetRequest,

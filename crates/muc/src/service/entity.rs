@@ -1,4 +1,5 @@
-//! A room as an [`Entity`]: its home queues its inputs, and writes and sends for it.
+//! Implements [`Entity`] for a room, so that the generic home actor can queue the room's inputs, store its writes and
+//! send its stanzas.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -20,29 +21,31 @@ use crate::metrics::GaugeShare;
 use crate::ns;
 use crate::room::{Erasure, Moderation, Room, record};
 
-/// How long after its fan-out a room stores a checkpoint. After a crash, the messages of about this time are resent.
+/// Delay between a broadcast and the checkpoint that records its delivery. After a crash, about this much of the
+/// room's traffic is resent.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long a closing room waits for its fan-out. Less than its next home waits for it.
+/// How long a closing room waits for its stanzas to be delivered. Shorter than the time that the room's next home
+/// waits for the handover.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The actor state of a room JID whose home is on this node.
 pub(super) struct RoomEntity {
     context: Arc<RoomContext>,
     handle: Handle,
-    /// `None` while there is no such room.
+    /// The loaded room; `None` while the room does not exist.
     home: Option<Box<RoomHome>>,
-    /// Since when the room waits for its fan-out to settle before it closes.
+    /// When the closing room began to wait for its stanzas to be delivered.
     closing_since: Option<Instant>,
     has_checkpoint_timer: bool,
-    /// The next id for messages that came without one.
+    /// The next deduplication id for messages that arrive without one.
     ingress: IngressId,
     share: GaugeShare,
 }
 
 pub(super) enum RoomEvent {
     CheckpointDue,
-    /// The sessions that the occupants' addresses have now.
+    /// The result of a session lookup: the clients in the room, and the session now bound to each of their JIDs.
     Sessions(Vec<Jid>, Vec<BindStatus>),
     /// A moderator's retraction has finished; false if the message was not found.
     Moderated(RowId, Result<bool, StoreError>, Box<Moderation>),
@@ -50,7 +53,7 @@ pub(super) enum RoomEvent {
 }
 
 impl RoomEntity {
-    /// Creates the room for a stanza that enters it.
+    /// Creates the room if the stanza is a join from a user who may create rooms.
     fn create(&self, stanza: &Stanza) -> Result<Box<RoomHome>, Condition> {
         if !is_entering(stanza) {
             return Err(Condition::ItemNotFound);
@@ -67,7 +70,7 @@ impl RoomEntity {
         Ok(Box::new(RoomHome::new(room, true, self.context.holder())))
     }
 
-    /// Starts the task of an effect, or returns its stanzas.
+    /// Returns the stanzas of a room output, or spawns a task for an output that needs the store.
     fn start(&self, out: RoomOutput, output: &mut Output<Self>) -> Option<Stanzas> {
         let task = || (Arc::clone(&self.context), self.handle.entity().clone());
         match out {
@@ -115,7 +118,7 @@ impl Entity for RoomEntity {
 
     const KIND: rookery_storage::Entity = rookery_storage::Entity::Room;
     const RECORDS: &'static [&'static str] = record::KINDS;
-    /// The senders' credit bounds the queue, too.
+    /// Maximum number of stanzas queued for a room. Each sender's limit of in-flight stanzas also bounds the queue.
     const MAX_QUEUED: usize = 65_536;
 
     fn await_former_home(context: &Arc<RoomContext>, room: &BareJid) -> StoreFuture<()> {
@@ -173,7 +176,8 @@ impl Entity for RoomEntity {
         }
     }
 
-    /// Occupants may be gone with their nodes.
+    /// Looks up the occupants' sessions after a cluster membership change, because some may have ended with their
+    /// nodes.
     fn nodes_changed(&mut self, output: &mut Output<Self>) {
         self.closing_since = None;
         if let Some(home) = &self.home {
@@ -242,7 +246,8 @@ impl Entity for RoomEntity {
         output.stanzas.append(&mut batch);
     }
 
-    /// Departures and errors cannot be refused. If one is dropped, its occupant is removed with the next error.
+    /// Bounces a stanza after a store failure. Unavailable presence and errors cannot bounce, so they are handed back
+    /// for a retry; if one is lost, the next bounce removes its occupant.
     fn refuse(
         _: &RoomContext,
         mut arrived: ServiceStanza,
@@ -261,7 +266,7 @@ impl Entity for RoomEntity {
         if !is_entering(&arrived.stanza) {
             return None;
         }
-        // The join may have been stored all the same.
+        // The failed write may still have stored the join, so queue an unavailable presence to undo it.
         let (from, to) = (arrived.stanza.from.take(), arrived.stanza.to.take());
         arrived.stanza = Stanza::presence(PresenceType::Unavailable);
         (arrived.stanza.from, arrived.stanza.to) = (from, to);
@@ -276,7 +281,8 @@ impl Entity for RoomEntity {
         }
     }
 
-    /// Waits for the fan-out, and stores that it is settled. The next home then resends nothing.
+    /// Waits until the room's stanzas are delivered and stores a final checkpoint, so that the next home resends
+    /// nothing.
     fn close(&mut self) -> CloseProgress<RoomStep> {
         let Some(home) = self.home.as_mut().filter(|home| home.is_held()) else {
             return CloseProgress::Done;
@@ -296,7 +302,7 @@ impl Entity for RoomEntity {
     }
 }
 
-/// The error for a stanza that a room did not handle, unless such a stanza gets none.
+/// Builds the error reply to a stanza that a room did not handle. `None` for stanzas that must not be answered.
 fn refusal(stanza: &Stanza, condition: Condition) -> Option<Stanza> {
     if matches!(stanza.kind, Kind::Presence(kind) if kind != PresenceType::Available) {
         return None;

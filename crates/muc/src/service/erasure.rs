@@ -10,7 +10,7 @@ use crate::home::{RoomHome, RoomStep};
 use crate::ns;
 use crate::room::{Erasure, Moderation, Retraction, is_by};
 
-/// How many messages are read at once.
+/// Number of archived messages read per page when searching for a user's messages.
 const PAGE_SIZE: usize = 500;
 
 /// Handles the result of a moderator's retraction: whether the message was found.
@@ -44,7 +44,7 @@ pub(super) fn erased(
             steps.map(|step| home.take(step)).collect()
         }
         Err(error) => {
-            tracing::warn!(room = %home.room.jid(), %error, "messages could not be erased");
+            tracing::warn!(room = %home.room.jid(), %error, "cannot erase a user's messages from the room archive; the requester gets an error");
             let refusal = Condition::ResourceConstraint.into();
             vec![RoomStep::reply(erasure.request.error_reply(&refusal))]
         }

@@ -38,19 +38,19 @@ const NO_LOAD: Load = Load {
 /// The dependencies of [`Rooms`] that are available at startup.
 #[derive(Debug)]
 pub struct RoomsDependencies {
-    /// The settings.
+    /// The `[muc]` settings.
     pub config: Config,
     /// The domains that serve rooms, normalised.
     pub domains: Vec<String>,
     /// The local hosts, whose users may create rooms.
     pub hosts: Vec<String>,
-    /// The clock.
+    /// The clock for timestamps and timeouts.
     pub clock: Clock,
     /// The metrics registry.
     pub registry: Registry,
 }
 
-/// All rooms of a node. Cheap to clone.
+/// The MUC service, which manages all rooms on this node. Cheap to clone.
 #[derive(Clone)]
 pub struct Rooms {
     shared: Arc<SharedState>,
@@ -64,11 +64,11 @@ struct SharedState {
     hosts: BTreeSet<String>,
     clock: Clock,
     metrics: Metrics,
-    /// Credit for stanzas that rooms send on their own initiative.
+    /// Flow-control account for stanzas that rooms send on their own initiative, which no client is charged for.
     credit: Arc<Credit>,
 }
 
-/// The state of the opened service.
+/// The state of the MUC service that exists only once it accepts stanzas.
 struct OpenedService {
     context: Arc<RoomContext>,
     homes: Arc<ServiceHomes<RoomEntity>>,
@@ -87,7 +87,7 @@ struct RoomContext {
 // === impl Rooms ===
 
 impl Rooms {
-    /// The kinds of records of rooms that name accounts.
+    /// The kinds of room records that refer to accounts, and must be updated when an account is deleted.
     pub const LISTS: &'static [&'static str] = record::LISTS;
 
     /// Creates the service. It accepts no stanzas until it is opened.
@@ -117,8 +117,8 @@ impl Rooms {
         self.shared.config.set(config);
     }
 
-    /// Opens the rooms. `scope` runs requests to the service itself; `secret` is known to all nodes and to nobody
-    /// else.
+    /// Starts to accept stanzas. `scope` runs the tasks that answer requests to the MUC domain. `secret` is the
+    /// cluster-wide key from which occupant ids are derived.
     pub fn open(&self, environment: Environment, scope: TaskScope, secret: Vec<u8>) {
         let Entities { store, log } = environment.entities.clone();
         let config = self.shared.config.clone();
@@ -135,7 +135,8 @@ impl Rooms {
             .running
             .get_or_init(|| OpenedService { context, homes });
         if running.context.nodes.is_none() {
-            // The occupants of a killed server are gone. In a cluster, a change of the members triggers this.
+            // Load the occupied rooms to remove occupants left over from a crash. In a cluster, a membership change
+            // triggers this instead.
             running.wake_rooms();
         }
     }
@@ -152,7 +153,7 @@ impl SharedState {
         }
     }
 
-    /// A permit that belongs to no sender.
+    /// Creates a flow-control permit for a stanza that no client is charged for.
     fn permit(&self) -> Permit {
         self.credit.take(NO_LOAD, self.clock.now().into_std())
     }
@@ -161,7 +162,7 @@ impl SharedState {
 // === impl RoomContext ===
 
 impl RoomContext {
-    /// The id of this node's run in checkpoints.
+    /// The id by which room checkpoints identify this node process.
     fn holder(&self) -> u64 {
         self.nodes.as_ref().map_or(u64::MAX, |nodes| nodes.own().0)
     }
@@ -169,7 +170,7 @@ impl RoomContext {
     /// Spawns a background task.
     fn run(&self, name: &'static str, work: BoxFuture<'static, ()>) {
         if self.scope.spawn(name, work).is_err() {
-            tracing::debug!(name, "task not started: the node is stopping");
+            tracing::debug!(name, "MUC task not started: the node is stopping");
         }
     }
 }

@@ -13,13 +13,14 @@ use super::RoomContext;
 use crate::home::{RoomHome, RoomStep};
 use crate::room::Room;
 
-/// How long a former home on a living node is waited for. After that it is fenced, and its last messages are resent.
+/// How long to wait for a room's previous home on a live node to close. After that, the store rejects the previous
+/// home's writes, and its last messages are resent.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How often the store is asked meanwhile.
+/// How often to check the store while waiting for a room's previous home to close.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Waits while a room whose home is here now is still being closed on another node.
+/// Waits until another node has finished closing a room that has moved to this node.
 pub(super) async fn await_former_home(
     context: Arc<RoomContext>,
     room: BareJid,
@@ -38,7 +39,8 @@ pub(super) async fn await_former_home(
     Ok(())
 }
 
-/// Rebuilds a room, unless it does not exist. The steps catch its occupants up.
+/// Rebuilds a room from the store; `None` if it does not exist. The returned steps send the occupants what they may
+/// have missed.
 pub(super) async fn reopen(
     context: &RoomContext,
     opened: &OpenedEntity,

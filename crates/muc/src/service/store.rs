@@ -18,15 +18,15 @@ use crate::room::{HistoryMessage, Room};
 /// Maximum total size of a room's records.
 const MAX_RECORD_BYTES: u64 = 64 << 20;
 
-/// How many messages the next home resends at most.
+/// Maximum number of messages that are resent to the occupants when a room is reopened.
 const MAX_REPLAY: usize = 1000;
 
-/// A version without checkpoints may have hosted the room since its last one. In that case the next home resends
-/// at most this many messages, from at most this many milliseconds.
+/// Limits for resending when the checkpoint names no node: at most this many messages, from at most this many
+/// milliseconds. An older version that writes no checkpoints may have hosted the room.
 const UNCHECKED_REPLAY: usize = 50;
 const UNCHECKED_TIME: u64 = 60_000;
 
-/// Where rooms are stored.
+/// The store for room records, and the message log for room archives.
 pub(super) struct RoomStore {
     pub(super) store: Arc<dyn Store>,
     pub(super) log: Arc<dyn MessageLog>,
@@ -35,7 +35,7 @@ pub(super) struct RoomStore {
 // === impl RoomStore ===
 
 impl RoomStore {
-    /// The run that may still be sending for a room; 0 if there is none.
+    /// Id of the node process that may still be sending for a room; 0 if there is none.
     pub(super) async fn holder(&self, room: &BareJid) -> Result<u64, StoreError> {
         let found = self
             .store
@@ -47,7 +47,7 @@ impl RoomStore {
         Ok(record.transpose()?.map_or(0, |it| it.holder))
     }
 
-    /// The newest rows of a room, oldest first.
+    /// Reads the newest archived messages of a room, oldest first.
     async fn newest(&self, room: &BareJid, limit: usize) -> Result<Vec<Row>, StoreError> {
         let query = PageQuery {
             end: End::Newest,
@@ -113,9 +113,10 @@ impl RoomStore {
         })
     }
 
-    /// Performs a write, and returns the ids of its messages. Records are written last, so they do not change if it fails.
+    /// Performs a write, and returns the archive ids of its messages. Records are written last, so they do not change
+    /// if an earlier part fails.
     ///
-    /// The messages that have no ingress id get `ingress` and those after it.
+    /// Messages without a deduplication id get consecutive ids, starting at `ingress`.
     pub(super) async fn write(
         &self,
         handle: &Handle,
@@ -128,7 +129,8 @@ impl RoomStore {
         if write.creates {
             handle.create().await?;
         }
-        // Repeating a retraction is harmless, so it goes before the message that requests it.
+        // Apply retractions before archiving the messages that request them: if the write is retried, repeating a
+        // retraction is harmless.
         for retraction in write.retractions {
             self.retract(handle.entity(), retraction).await?;
         }
@@ -141,7 +143,7 @@ impl RoomStore {
             DataWritten::NoSuchAccount => {
                 Err(StoreError::Unavailable("the room was removed".to_owned()))
             }
-            DataWritten::Full => Err(StoreError::Unavailable("the room is full".to_owned())),
+            DataWritten::Full => Err(StoreError::Unavailable("the room's storage is full".to_owned())),
         }
     }
 }
@@ -159,7 +161,8 @@ async fn append(
     let messages: Vec<NewMessage> = messages
         .map(|(said, own)| new_message(said.ingress.unwrap_or(own), said))
         .collect();
-    // Messages from other servers are deduplicated by content, but a new message may repeat an old one's content.
+    // Messages from other servers are deduplicated by content, but a user may really send the same content twice. If a
+    // reported duplicate is not a retransmission, append it again under a new id.
     let by_content = messages.iter();
     let by_content = by_content.map(|it| it.ingress.is_of_content().then(|| it.clone()));
     let by_content: Vec<_> = by_content.zip(own_ids).collect();

@@ -4,13 +4,13 @@ use rookery_stanza::payload::data_form::Field;
 
 use super::{FieldGroup, InvalidValue, line, write};
 
-/// Name, description and language.
+/// The name, description and language of a room.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Description {
     pub(crate) name: String,
     pub(crate) description: String,
     pub(crate) language: String,
-    /// An XMPP URI of a publish-subscribe node.
+    /// The XMPP URI of a pubsub node that is associated with the room.
     pub(crate) pubsub: String,
 }
 

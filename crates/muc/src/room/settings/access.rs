@@ -7,7 +7,7 @@ use super::{FieldGroup, InvalidValue, boolean, set};
 /// Access settings of a room.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Access {
-    /// Only members (§3.2, *Members-Only Room*).
+    /// Whether only members may join (§3.2, *Members-Only Room*).
     pub(crate) is_members_only: bool,
     /// The password required to join.
     pub(crate) password: Option<String>,
@@ -19,7 +19,7 @@ pub(crate) struct Access {
     pub(crate) members_invite: bool,
     /// Whether service discovery lists the room.
     pub(crate) is_public: bool,
-    /// Whether the room survives being empty.
+    /// Whether the room continues to exist after its last occupant leaves.
     pub(crate) is_persistent: bool,
 }
 
@@ -28,7 +28,7 @@ const PROTECTED: &str = "muc#roomconfig_passwordprotectedroom";
 const SECRET: &str = "muc#roomconfig_roomsecret";
 const OCCUPANTS: &str = "muc#roomconfig_maxusers";
 const INVITES: &str = "muc#roomconfig_allowinvites";
-/// This field is not standard.
+/// Non-standard configuration field that controls whether users may register as members.
 const REGISTRATION: &str = "muc#roomconfig_allowregistration";
 const PUBLIC: &str = "muc#roomconfig_publicroom";
 const PERSISTENT: &str = "muc#roomconfig_persistentroom";
@@ -58,7 +58,7 @@ impl Access {
             .most_occupants
             .map_or_else(|| "none".to_owned(), |it| it.to_string());
         let field = Field::new(OCCUPANTS).with_type(FieldType::ListSingle);
-        let field = field.with_label("Most occupants");
+        let field = field.with_label("Maximum number of occupants");
         let is_offered = value == "none" || OCCUPANT_LIMITS.contains(&value.as_str());
         let field = if is_offered {
             field
@@ -87,7 +87,7 @@ impl FieldGroup for Access {
                 "The room stays when it is empty",
                 self.is_persistent,
             ),
-            boolean(PUBLIC, "Everybody finds the room", self.is_public),
+            boolean(PUBLIC, "List the room publicly", self.is_public),
             boolean(MEMBERS_ONLY, "Only members may enter", self.is_members_only),
             boolean(INVITES, "Members may invite others", self.members_invite),
             boolean(
@@ -97,7 +97,7 @@ impl FieldGroup for Access {
             ),
             boolean(
                 PROTECTED,
-                "Entering takes a password",
+                "A password is required to join",
                 self.password.is_some(),
             ),
             secret,

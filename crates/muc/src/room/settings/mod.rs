@@ -20,13 +20,13 @@ pub(crate) use visibility::Visibility;
 /// How a room is configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
-    /// Name, description and language.
+    /// The room's name, description and language.
     pub(crate) about: Description,
-    /// Who may join.
+    /// Settings for who may join and discover the room.
     pub(crate) access: Access,
-    /// Who may send messages.
+    /// Settings for who may send messages, and for history and mentions.
     pub(crate) talk: Messaging,
-    /// What is disclosed about occupants and the archive.
+    /// Settings for what the room discloses about its occupants and archive.
     pub(crate) visibility: Visibility,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct AdminLists {
 const ADMINS: &str = "muc#roomconfig_roomadmins";
 const OWNERS: &str = "muc#roomconfig_roomowners";
 
-/// A group of fields.
+/// A group of related room settings that maps to fields of the configuration form.
 trait FieldGroup {
     /// The group's form fields, with their current values.
     fn fields(&self) -> Vec<Field>;
@@ -55,7 +55,7 @@ struct InvalidValue;
 // === impl Settings ===
 
 impl Settings {
-    /// The form for an owner.
+    /// Builds the room configuration form, filled in with the current settings.
     pub(crate) fn form(&self, room: &BareJid, people: &AdminLists) -> Form {
         let title = format!("Configuration of {room}");
         let form = Form::of_kind(FormType::Form, ns::ROOM_CONFIG).with_title(title);
@@ -111,7 +111,7 @@ impl Settings {
     }
 }
 
-/// The addresses of a field, each once.
+/// Parses the values of a form field as bare JIDs, sorted and without duplicates.
 fn addresses(field: &Field) -> Result<Vec<BareJid>, InvalidValue> {
     let values = field.values.iter().map(|value| value.trim());
     let jids = values.filter(|value| !value.is_empty()).map(|value| {
@@ -147,7 +147,7 @@ fn set(value: &mut bool, field: &Field) -> Result<(), InvalidValue> {
     Ok(())
 }
 
-/// Sets a line of text.
+/// Sets a text setting from a form field. Fails if the value is longer than `most` bytes.
 fn write(text: &mut String, field: &Field, most: usize) -> Result<(), InvalidValue> {
     let value = field.value().unwrap_or_default().trim();
     if value.len() > most {

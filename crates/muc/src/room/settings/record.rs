@@ -62,7 +62,7 @@ record!(RoomRecord, "room");
 
 impl RoomRecord {
     pub(crate) const KIND: &'static str = "muc.room";
-    /// The search term field by which public rooms are found.
+    /// The name of the search index field under which public rooms are listed.
     pub(crate) const PUBLIC: &'static str = "public";
 
     pub(crate) fn of(settings: &Settings, is_locked: bool) -> Self {

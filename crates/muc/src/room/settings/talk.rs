@@ -43,7 +43,7 @@ const MAX_HISTORY: usize = 100;
 impl PrivateMessages {
     const ALL: [(Self, &'static str, &'static str); 4] = [
         (Self::Anyone, "anyone", "Everybody"),
-        (Self::Participants, "participants", "Whoever has voice"),
+        (Self::Participants, "participants", "Occupants with voice"),
         (Self::Moderators, "moderators", "Moderators"),
         (Self::Nobody, "none", "Nobody"),
     ];
@@ -86,7 +86,7 @@ impl FieldGroup for Messaging {
         vec![
             boolean(
                 MODERATED,
-                "Only those speak who have voice",
+                "Only occupants with voice may send messages",
                 self.is_moderated,
             ),
             boolean(
@@ -97,7 +97,7 @@ impl FieldGroup for Messaging {
             private,
             boolean(
                 MENTIONS,
-                "Members who are away hear of messages that mention them",
+                "Notify absent members of messages that mention them",
                 self.forwards_mentions,
             ),
             history.with_value(self.history.to_string()),

@@ -45,7 +45,7 @@ impl FieldGroup for Visibility {
             ),
             boolean(
                 LOGGING,
-                "Whoever may enter can read the archive from outside",
+                "Users who may join can read the archive without joining",
                 self.is_logged,
             ),
         ]
