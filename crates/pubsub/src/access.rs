@@ -62,7 +62,7 @@ impl Requester<'_> {
         node.affiliation(self.jid)
     }
 
-    /// Checks that the requester is an owner (§8).
+    /// Checks that the requester is an owner of the node (XEP-0060 §8).
     pub(crate) fn must_own(&self, node: &Node) -> Result<(), StanzaError> {
         match self.affiliation(node) {
             Some(Affiliation::Owner) => Ok(()),
@@ -87,7 +87,8 @@ impl Requester<'_> {
 // === impl Node ===
 
 impl Node {
-    /// Checks that the requester may read items and subscribe. With `subscribing`, no approval is needed yet.
+    /// Checks that the requester may read the node's items. With `subscribing`, checks that they may request a
+    /// subscription, which the `authorize` model allows before approval.
     pub(crate) fn admits(
         &self,
         requester: &Requester<'_>,

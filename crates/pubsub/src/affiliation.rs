@@ -1,17 +1,17 @@
 //! §4.1: affiliations with a node.
 
-/// An entity's affiliation with a node. The affiliation `none` is not stored.
+/// A user's affiliation with a pubsub node. The affiliation `none` is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Affiliation {
-    /// May do everything.
+    /// An owner, who has all privileges on the node.
     Owner,
-    /// May publish and read.
+    /// A publisher, who may publish and read items.
     Publisher,
-    /// May only publish.
+    /// A user who may publish items, but not read them.
     PublishOnly,
-    /// May read, also under the `whitelist` access model.
+    /// A member, who may read items even under the `whitelist` access model.
     Member,
-    /// Is banned.
+    /// A user who is banned from the node.
     Outcast,
 }
 
@@ -24,7 +24,7 @@ impl Affiliation {
         Self::Outcast,
     ];
 
-    /// The name on the wire.
+    /// The value of the `affiliation` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Owner => "owner",
@@ -35,7 +35,7 @@ impl Affiliation {
         }
     }
 
-    /// Parses a wire name. `None` for `none` and for unknown names.
+    /// Parses the value of an `affiliation` attribute. Returns `None` for `none` and for unknown values.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
         all.find(|affiliation| affiliation.as_str() == name)

@@ -29,7 +29,7 @@ pub enum Create {
     /// Any user with a local account.
     #[default]
     Accounts,
-    /// Nobody.
+    /// No user may create pubsub nodes.
     Nobody,
 }
 
@@ -57,7 +57,7 @@ impl Config {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first limit that is zero.
+    /// Returns an error that names the first limit that is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("max_nodes", self.max_nodes),

@@ -5,7 +5,7 @@ use rookery_stanza::payload::data_form::{Field, Form, FormType};
 use crate::config::NodeLimits;
 use crate::setting::{SETTINGS, Setting, ValueType};
 
-/// The `FORM_TYPE` of configurations.
+/// The `FORM_TYPE` of node configuration forms.
 const NODE_CONFIG: &str = "http://jabber.org/protocol/pubsub#node_config";
 
 /// The languages that the form suggests.
@@ -25,7 +25,7 @@ pub enum Profile {
 /// Who may subscribe and read (§4.5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AccessModel {
-    /// Anyone.
+    /// Anyone may subscribe and read items.
     Open,
     /// The account's presence subscribers.
     Presence,
@@ -33,14 +33,14 @@ pub enum AccessModel {
     Roster,
     /// Subscribers approved by an owner.
     Authorize,
-    /// Members.
+    /// Only the node's members, publishers and owners may subscribe and read items.
     Whitelist,
 }
 
 /// When the last published item is sent again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendLast {
-    /// Never.
+    /// The last published item is never resent.
     Never,
     /// On a new subscription.
     OnSubscription,
@@ -197,12 +197,12 @@ impl Configuration {
         }
     }
 
-    /// Whether notifications have the type `headline`.
+    /// Whether the node's notifications have the message type `headline`.
     pub(crate) fn are_headlines(&self) -> bool {
         self.get("notification_type") == "headline"
     }
 
-    /// Whether items name their publisher.
+    /// Whether items are sent with a `publisher` attribute.
     pub(crate) fn names_publisher(&self) -> bool {
         self.get("itemreply") == "publisher"
     }
@@ -217,7 +217,7 @@ impl Configuration {
         self.get("publish_node_full") == "discard-oldest"
     }
 
-    /// Whether items stay until they are retracted or displaced.
+    /// Whether items are stored and never expire, so that only a retraction or a newer item removes them.
     pub fn is_permanent(&self) -> bool {
         self.is("persist_items") && self.number("item_expire").is_none()
     }
@@ -273,7 +273,8 @@ impl Configuration {
 // === impl Profile ===
 
 impl Profile {
-    /// Only accounts have presence and a roster.
+    /// Whether this kind of service supports an option value. Values that depend on presence or a roster are for PEP
+    /// only.
     fn allows(self, value: &str) -> bool {
         self == Self::Personal || !matches!(value, "presence" | "roster" | "on_sub_and_presence")
     }

@@ -16,12 +16,12 @@ pub(crate) fn unsupported(feature: &'static str) -> StanzaError {
     StanzaError::new(Condition::FeatureNotImplemented).with_application(unsupported)
 }
 
-/// There is no such node or item.
+/// The error for a node or item that does not exist.
 pub(crate) fn not_found() -> StanzaError {
     Condition::ItemNotFound.into()
 }
 
-/// §6.2.3.2, §6.3.4.2: the address is not subscribed.
+/// The error for a JID that is not subscribed to the node (§6.2.3.2, §6.3.4.2).
 pub(crate) fn no_such_subscriber() -> StanzaError {
     specific(Condition::UnexpectedRequest, "not-subscribed").with_type(ErrorType::Cancel)
 }

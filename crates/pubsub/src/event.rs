@@ -13,7 +13,7 @@ use crate::item::Item;
 /// XEP-0033: Extended Stanza Addressing.
 const ADDRESS: &str = "http://jabber.org/protocol/address";
 
-/// The namespace of [`IMPLICIT`].
+/// The namespace of the internal [`IMPLICIT`] element, which marks PEP notifications to contacts.
 pub const PERSONAL_EVENTING: &str = "urn:rookery:personal-eventing:0";
 
 /// Marks a notification that a contact gets through a presence subscription alone. The contact's home delivers it only
@@ -25,7 +25,7 @@ pub const IMPLICIT: &str = "implicit";
 pub struct Notice {
     /// The message, without `to`.
     pub stanza: Stanza,
-    /// The recipients.
+    /// The JIDs that receive the notification.
     pub to: Vec<Jid>,
 }
 

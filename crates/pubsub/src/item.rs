@@ -3,14 +3,14 @@
 use rookery_stanza::BareJid;
 use rookery_xml::Element;
 
-/// An item of a node.
+/// An item published to a pubsub node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Item {
-    /// Its id, unique in the node.
+    /// The item's id, which is unique within its node.
     pub id: Box<str>,
-    /// Its payload, if it has one.
+    /// The item's payload, if it has one.
     pub payload: Option<Element>,
-    /// The publisher.
+    /// The account that published the item.
     pub publisher: BareJid,
     /// The time of publication, in unix milliseconds.
     pub published: u64,

@@ -12,7 +12,7 @@ use crate::item::Item;
 use crate::store::ItemMessage;
 use crate::subscription::Subscription;
 
-/// A node: everything about it but its items.
+/// A pubsub node's configuration, affiliations and subscriptions. Its items are stored separately.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Node {
     /// The node's configuration.
@@ -23,7 +23,7 @@ pub struct Node {
     pub(crate) subscriptions: Vec<Subscription>,
     /// The last published item, if the node resends it.
     pub last: Option<Item>,
-    /// The creator; for PEP, the account.
+    /// The account that created the node; for PEP, the owning account.
     pub(crate) creator: BareJid,
     /// The time of creation, in unix milliseconds.
     pub(crate) created: u64,
@@ -70,7 +70,7 @@ impl Node {
     /// Creates a node with the default configuration.
     pub(crate) fn new(profile: Profile, creator: BareJid, now: u64) -> Self {
         let affiliations = match profile {
-            // The account owns it anyway.
+            // A PEP node needs no stored affiliation: its account is implicitly the owner.
             Profile::Personal => Vec::new(),
             Profile::Shared => vec![(creator.clone(), Affiliation::Owner)],
         };
@@ -108,7 +108,7 @@ impl Node {
         all.any(|it| !it.pending && it.jid.bare_str() == jid.bare_str())
     }
 
-    /// Whether the account has an affiliation or a subscription.
+    /// Whether the account has an affiliation with this node or a subscription to it.
     pub(crate) fn names(&self, account: &BareJid) -> bool {
         self.affiliations.iter().any(|(jid, _)| jid == account)
             || self
@@ -131,7 +131,7 @@ impl Node {
         subscribers.chain(others).collect()
     }
 
-    /// Its owners.
+    /// The accounts with the `owner` affiliation.
     pub(crate) fn owners(&self) -> impl Iterator<Item = &BareJid> {
         let owners = self.affiliations.iter();
         owners.filter_map(|(jid, it)| (*it == Affiliation::Owner).then_some(jid))

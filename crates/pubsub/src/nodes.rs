@@ -49,7 +49,7 @@ impl Nodes {
         };
     }
 
-    /// Gives a node the access model `whitelist`, whatever was configured.
+    /// Sets a node's access model to `whitelist` in memory, regardless of its stored configuration.
     pub fn keep_private(&mut self, name: &str) {
         if let Some(node) = self.by_name.get_mut(name)
             && node.configuration.access() != AccessModel::Whitelist

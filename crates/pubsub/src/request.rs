@@ -14,7 +14,7 @@ const MAX_NAME_BYTES: usize = 1023;
 /// A request in the `pubsub` namespace.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// §6.5: items of a node.
+    /// §6.5: retrieve the items of a node.
     Items {
         /// The node's name.
         node: Box<str>,
@@ -25,9 +25,9 @@ pub enum Request {
         /// The requested page.
         page: SetRequest,
     },
-    /// §5.6: one's own subscriptions, at all nodes or at one.
+    /// §5.6: list the requester's subscriptions, to all nodes or to the named one.
     Subscriptions(Option<Box<str>>),
-    /// §5.7: one's own affiliations.
+    /// §5.7: list the requester's affiliations, with all nodes or with the named one.
     Affiliations(Option<Box<str>>),
     /// §7.1: publish an item.
     Publish {
@@ -150,7 +150,7 @@ impl Request {
             let id = id.map(name).transpose()?;
             Ok::<_, StanzaError>((id, item.children().cloned().collect()))
         });
-        // §7.1.1
+        // §7.1.1: a publish request may contain only one item.
         if items.next().is_some() {
             return Err(Condition::BadRequest.into());
         }
@@ -252,7 +252,7 @@ fn node_options(pubsub: &Element) -> Result<Option<Form>, MalformedForm> {
     }
 }
 
-/// The node that an element names.
+/// Reads the required `node` attribute of a request element.
 fn node(element: &Element) -> Result<Box<str>, StanzaError> {
     match element.attribute("node").filter(|it| !it.is_empty()) {
         Some(node) => name(node),
@@ -263,7 +263,7 @@ fn node(element: &Element) -> Result<Box<str>, StanzaError> {
 /// Checks the length of a node name or item id.
 fn name(name: &str) -> Result<Box<str>, StanzaError> {
     if name.len() > MAX_NAME_BYTES {
-        return Err(StanzaError::new(Condition::NotAcceptable).with_text("the name is too long"));
+        return Err(StanzaError::new(Condition::NotAcceptable).with_text("the node name or item id is too long"));
     }
     Ok(name.into())
 }

@@ -21,7 +21,7 @@ pub(crate) struct Setting {
 pub(crate) enum ValueType {
     Flag,
     Text,
-    /// Any language tag, although the form is a list (§16.4.4).
+    /// A language tag. Any tag is accepted, although the form shows a list of suggestions (§16.4.4).
     Language,
     /// A number of at least one, or `max`.
     Number,
@@ -46,12 +46,12 @@ const fn setting(
 }
 
 pub(crate) static SETTINGS: &[Setting] = &[
-    setting("title", "Its name", ValueType::Text, [""; 2]),
-    setting("description", "What it is about", ValueType::Text, [""; 2]),
-    setting("language", "Its language", ValueType::Language, [""; 2]),
+    setting("title", "Node title", ValueType::Text, [""; 2]),
+    setting("description", "Node description", ValueType::Text, [""; 2]),
+    setting("language", "Node language", ValueType::Language, [""; 2]),
     setting(
         "type",
-        "The kind of its items, often their namespace",
+        "Payload type, usually its namespace",
         ValueType::Text,
         [""; 2],
     ),
@@ -63,7 +63,7 @@ pub(crate) static SETTINGS: &[Setting] = &[
     ),
     setting(
         "roster_groups_allowed",
-        "The groups of the roster that may, where that decides",
+        "Roster groups allowed by the roster access model",
         ValueType::Many,
         [""; 2],
     ),
@@ -82,13 +82,13 @@ pub(crate) static SETTINGS: &[Setting] = &[
     setting("persist_items", "Items are kept", ValueType::Flag, ["1"; 2]),
     setting(
         "max_items",
-        "The most items; max is as many as the server allows",
+        "Maximum number of items (max for the server's limit)",
         ValueType::Number,
         ["1", "max"],
     ),
     setting(
         "publish_node_full",
-        "What becomes of the oldest item, or of the new one, when there are as many",
+        "What to do when an item is published to a full node",
         ValueType::OneOf(&["retract-oldest", "discard-oldest", "reject"]),
         ["retract-oldest"; 2],
     ),
@@ -100,19 +100,19 @@ pub(crate) static SETTINGS: &[Setting] = &[
     ),
     setting(
         "max_payload_size",
-        "The most bytes of what is published; max is as many as the server allows",
+        "Maximum payload size in bytes (max for the server's limit)",
         ValueType::Number,
         ["max"; 2],
     ),
     setting(
         "deliver_notifications",
-        "Subscribers are told of what is published",
+        "Notify subscribers of published items",
         ValueType::Flag,
         ["1"; 2],
     ),
     setting(
         "deliver_payloads",
-        "They get it at once",
+        "Include payloads in notifications",
         ValueType::Flag,
         ["1"; 2],
     ),
@@ -124,55 +124,55 @@ pub(crate) static SETTINGS: &[Setting] = &[
     ),
     setting(
         "notification_type",
-        "The type of the messages",
+        "Message type of notifications",
         ValueType::OneOf(&["headline", "normal"]),
         ["headline"; 2],
     ),
     setting(
         "itemreply",
-        "Whether items name who published them",
+        "Whether items name their publisher",
         ValueType::OneOf(&["none", "publisher"]),
         ["none", "publisher"],
     ),
     setting(
         "notify_retract",
-        "Subscribers are told of items that are removed",
+        "Notify subscribers when items are removed",
         ValueType::Flag,
         ["0", "1"],
     ),
     setting(
         "notify_delete",
-        "Subscribers are told when the node is removed",
+        "Notify subscribers when the node is deleted",
         ValueType::Flag,
         ["1"; 2],
     ),
     setting(
         "notify_config",
-        "Subscribers are told when the configuration changes",
+        "Notify subscribers when the configuration changes",
         ValueType::Flag,
         ["0"; 2],
     ),
     setting(
         "notify_sub",
-        "Owners are told of subscribers",
+        "Notify owners of subscription changes",
         ValueType::Flag,
         ["0"; 2],
     ),
     setting(
         "purge_offline",
-        "Items are removed when who published them goes",
+        "Remove items when their publisher goes offline",
         ValueType::Off,
         ["0"; 2],
     ),
     setting(
         "presence_based_delivery",
-        "Only who is available is told",
+        "Notify only subscribers who are online",
         ValueType::Off,
         ["0"; 2],
     ),
     setting(
         "tempsub",
-        "Subscriptions end with presence",
+        "End subscriptions when the subscriber goes offline",
         ValueType::Off,
         ["0"; 2],
     ),
@@ -203,7 +203,8 @@ impl Setting {
         most: &NodeLimits,
     ) -> Option<Vec<Box<str>>> {
         let text = match field.value().unwrap_or_default() {
-            // COMPAT: clients request this from every service. Without presence, only `on_sub` applies.
+            // COMPAT: clients request `on_sub_and_presence` from every service. A standalone service sees no presence,
+            // so treat it as `on_sub`.
             "on_sub_and_presence" if profile == Profile::Shared => "on_sub",
             text => text,
         };

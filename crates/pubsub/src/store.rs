@@ -24,7 +24,7 @@ pub const INDEX: &str = "pubsub_index";
 /// The record kind of items.
 pub const ITEMS: &str = "pubsub_item";
 
-/// The items of a node, the oldest first.
+/// The ids, publishers and publication times of a node's items, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
     pub(crate) entries: Vec<IndexEntry>,
@@ -34,7 +34,7 @@ pub(crate) struct Index {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct IndexEntry {
     pub(crate) id: Box<str>,
-    /// In unix milliseconds.
+    /// When the item was published, in unix milliseconds.
     pub(crate) published: u64,
     pub(crate) publisher: BareJid,
 }
@@ -45,7 +45,7 @@ struct IndexMessage {
     entries: Vec<ItemMessage>,
 }
 
-/// An item, or its entry in the index, which has no payload.
+/// The protobuf form of an item. Index entries use the same form, without the payload.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct ItemMessage {
     #[prost(string, tag = "1")]

@@ -2,17 +2,17 @@
 
 use rookery_stanza::Jid;
 
-/// A subscription to a node. An address has one at most.
+/// A subscription to a pubsub node. Each JID has at most one per node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Subscription {
     /// The subscriber's bare or full JID.
     pub(crate) jid: Jid,
-    /// Whether an owner has yet to approve it (§8.6).
+    /// Whether the subscription still awaits an owner's approval (§8.6).
     pub(crate) pending: bool,
 }
 
 impl Subscription {
-    /// The state on the wire.
+    /// The value of the `subscription` attribute.
     pub(crate) fn state(&self) -> &'static str {
         if self.pending {
             "pending"

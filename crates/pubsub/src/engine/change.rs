@@ -21,17 +21,18 @@ pub struct Change {
     pub(crate) name: Box<str>,
     /// The node after the change; `None` deletes it.
     pub(crate) node: Option<Node>,
-    /// Whether more than its last item changes.
+    /// Whether the node's own record must be rewritten, for example because its configuration or subscriptions
+    /// changed.
     pub(crate) is_reconfigured: bool,
     pub(crate) items: ItemsChange,
     pub(crate) answer: Option<Element>,
     /// The recipients of item notifications.
     pub(crate) audience: Audience,
-    /// Further notifications.
+    /// Notifications to send in addition to those for published and retracted items.
     pub(crate) notices: Vec<Notice>,
     /// A unique prefix for message ids.
     pub(crate) fresh: Box<str>,
-    /// The time, in unix milliseconds.
+    /// The time of the request, in unix milliseconds.
     pub(crate) now: u64,
     /// The node's item limit.
     pub(crate) most: usize,
@@ -40,13 +41,13 @@ pub struct Change {
 /// The change to a node's items.
 #[derive(Debug)]
 pub(crate) enum ItemsChange {
-    /// No change.
+    /// The node's items do not change.
     Untouched,
-    /// Without an item, only the event is sent.
+    /// Publishes an item. With `None`, only an empty notification is sent.
     Publish(Option<Item>),
     Retract {
         id: Box<str>,
-        /// If set, the item must have this publisher.
+        /// If set, the item is retracted only if this JID published it.
         by: Option<Jid>,
         notify: bool,
     },
@@ -74,10 +75,11 @@ pub struct ChangeResult {
 // === impl Change ===
 
 impl Change {
-    /// Computes the writes and the result. A caller with several changes stores all their writes in one step.
+    /// Computes the store writes and the result of this change. A caller with several changes stores all their writes
+    /// together.
     ///
     /// # Errors
-    /// The change cannot be made.
+    /// The item does not exist or belongs to another publisher, the node is full, or the store failed.
     pub async fn prepare(
         mut self,
         records: &AccountRecords,

@@ -12,17 +12,18 @@ use crate::item::Item;
 use crate::node::Node;
 use crate::store::{self, Index, IndexEntry};
 
-/// A larger last item is cached without its payload: subscribers that come online get its id and fetch it.
+/// Maximum payload size of a node's cached last item. A larger item is cached without its payload, so subscribers that
+/// come online get only its id and must fetch it.
 const MAX_CACHED_PAYLOAD_BYTES: usize = 4096;
 
-/// A node whose items are being changed.
+/// Edits the items of one pubsub node, and collects the resulting writes and notifications.
 pub(super) struct ItemEditor<'a> {
     pub(super) name: &'a str,
     pub(super) node: &'a mut Node,
     pub(super) index: Index,
     /// The node's item limit.
     pub(super) most: usize,
-    /// The expiry cutoff, in unix milliseconds.
+    /// Items published before this time have expired, in unix milliseconds.
     pub(super) expired: u64,
     pub(super) outcome: EditOutcome,
 }
@@ -91,8 +92,8 @@ impl ItemEditor<'_> {
         self.outcome.forget(self.name, gone, notify);
     }
 
-    /// Forgets a last item that is not the newest stored one. Returns the id of the item to remember instead, if one
-    /// is needed.
+    /// Drops the cached last item if it is not the newest stored item. Returns the id of the item to load into the
+    /// cache, if one is needed.
     pub(super) fn outdated_last(&mut self) -> Option<Box<str>> {
         let configuration = &self.node.configuration;
         if !configuration.is("persist_items") || configuration.send_last() == SendLast::Never {
@@ -141,7 +142,7 @@ impl EditOutcome {
 // === impl Node ===
 
 impl Node {
-    /// Caches an item as the last published one, if the node resends that.
+    /// Caches an item as the last published one, if the node is configured to resend its last item.
     pub(super) fn remember(&mut self, item: &Item) {
         self.last = (self.configuration.send_last() != SendLast::Never).then(|| {
             let payload = item.payload.as_ref();

@@ -32,21 +32,21 @@ use read::ItemRead;
 pub struct Service<'a> {
     /// The service's JID.
     pub address: &'a BareJid,
-    /// PEP or a shared service.
+    /// Whether the service is an account's PEP service or a standalone one.
     pub profile: Profile,
-    /// Its nodes.
+    /// The service's pubsub nodes.
     pub nodes: &'a Nodes,
     /// The roster of the owning account.
     pub contacts: &'a dyn Contacts,
-    /// The server's limits.
+    /// The server's limits on nodes, items and subscriptions.
     pub most: &'a NodeLimits,
-    /// The time, in unix milliseconds.
+    /// The time of the request, in unix milliseconds.
     pub now: u64,
-    /// A unique string from which ids are derived.
+    /// A string unique to this request, from which generated item, node and message ids are derived.
     pub fresh: &'a str,
 }
 
-/// The work that remains after a request is evaluated.
+/// What the caller must do to complete a pubsub request that the engine has evaluated.
 #[derive(Debug)]
 pub enum Work {
     /// Respond with this payload.
@@ -60,10 +60,10 @@ pub enum Work {
 // === impl Service ===
 
 impl Service<'_> {
-    /// Evaluates a request.
+    /// Evaluates a pubsub request, and returns what the caller must do to complete it.
     ///
     /// # Errors
-    /// The condition that §5 to §7 name.
+    /// Returns the stanza error that XEP-0060 §5 to §7 specify for the failure.
     pub fn handle(&self, request: Request, requester: &Requester<'_>) -> Result<Work, StanzaError> {
         match request {
             Request::Items {
@@ -89,7 +89,7 @@ impl Service<'_> {
     /// Evaluates an owner's request.
     ///
     /// # Errors
-    /// The condition that §8 names.
+    /// Returns the stanza error that XEP-0060 §8 specifies for the failure.
     pub fn handle_owner(
         &self,
         request: OwnerRequest,
@@ -143,7 +143,8 @@ impl Service<'_> {
         let may_read = |jid: &Jid| is_own(jid) || node.may_notify(jid, self.contacts);
         let subscribers = node.subscriptions.iter().filter(|it| !it.pending);
         let subscribers: BTreeSet<&Jid> = subscribers.map(|it| &it.jid).collect();
-        // A contact who has subscribed gets the notification on all clients.
+        // Treat a contact with an explicit subscription only as a subscriber, so that all their clients are notified,
+        // not just those with `+notify`.
         contacts.retain(|jid| may_read(jid) && !subscribers.contains(jid));
         Audience {
             subscribers: subscribers

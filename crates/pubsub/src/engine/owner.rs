@@ -230,7 +230,8 @@ impl Service<'_> {
         Ok(Work::Change(Box::new(change)))
     }
 
-    /// Handles an owner's decision on a pending subscription (§8.6). `None` if the form is not one or changes nothing.
+    /// Handles an owner's decision on a pending subscription (§8.6). Returns `None` if the form is not such a
+    /// decision, or changes nothing.
     pub fn approval(&self, form: &Form, requester: &Requester<'_>) -> Option<Work> {
         if form.form_type != FormType::Submit || form.kind() != Some(AUTHORIZATION) {
             return None;

@@ -72,7 +72,7 @@ impl Service<'_> {
         let mut node = self.new_node(requester)?;
         if let Some(options) = options {
             let set = node.configuration.set(options, self.most);
-            // §7.1.5: an unknown precondition cannot be met.
+            // XEP-0060 §7.1.5: fail if the publish options contain an unknown or invalid field.
             if set.is_err() || !node.configuration.meets(options, self.most) {
                 return Err(specific(Condition::Conflict, "precondition-not-met"));
             }
@@ -173,7 +173,8 @@ impl Service<'_> {
         Ok(change)
     }
 
-    /// Starts a change on behalf of the account, for a client that used another protocol.
+    /// Starts a change to a PEP node on behalf of its account, to mirror data that a client set through a legacy
+    /// protocol.
     ///
     /// A missing node is created with `settings`. Set the items with [`Change::replacing`].
     ///

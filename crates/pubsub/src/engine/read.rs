@@ -12,8 +12,8 @@ use crate::error::{not_found, unsupported};
 use crate::item::Item;
 use crate::store::{self, Index};
 
-/// The most bytes of payloads in an answer, unless one item is larger. The requester asks for the rest by pages
-/// (§6.5.4).
+/// Maximum payload bytes in one response, unless a single item is larger. The requester fetches the remaining items by
+/// paging (§6.5.4).
 const PAGE_BYTES: usize = 512 * 1024;
 /// Items read from the store per batch.
 const READ_BATCH_SIZE: usize = 50;
@@ -25,7 +25,7 @@ pub struct ItemRead {
     node: Box<str>,
     what: ItemSelection,
     with_publisher: bool,
-    /// The expiry cutoff, in unix milliseconds.
+    /// Items published before this time have expired, in unix milliseconds.
     expired: u64,
 }
 
@@ -54,7 +54,7 @@ impl Service<'_> {
         let node = self.node(name)?;
         node.admits(requester, self.contacts, false)?;
         if !node.configuration.is("persist_items") {
-            // §6.5.5
+            // §6.5.5: a node that stores no items returns only its cached last item, if it has one.
             let last = node
                 .last
                 .as_ref()
@@ -157,7 +157,7 @@ impl ItemRead {
         ))
     }
 
-    /// Reads items in the order of `ids`, for as long as they fit into one answer.
+    /// Reads items in the order of `ids`, until the size limit of one response is reached.
     async fn read_fitting(
         &self,
         records: &AccountRecords,

@@ -82,7 +82,8 @@ impl Service<'_> {
         Ok(Work::Answer(Some(info)))
     }
 
-    /// The nodes of the service, by pages (XEP-0059) if there are many, or the items of a node.
+    /// Answers disco#items with the service's nodes, paged (XEP-0059) if there are many, or with the items of one
+    /// node.
     ///
     /// # Errors
     /// The request is malformed, or names a node that the requester may not see.

@@ -47,7 +47,7 @@ impl Service<'_> {
         }
         node.admits(requester, self.contacts, true)?;
         match node.subscription(&jid) {
-            // §6.1.3.7
+            // §6.1.3.7: a second request is an error while the first awaits approval.
             Some(it) if it.pending => {
                 return Err(specific(Condition::NotAuthorized, "pending-subscription"));
             }
@@ -102,11 +102,11 @@ impl Service<'_> {
             field.with_label(label).with_value(value)
         };
         let allow = Field::new("pubsub#allow").with_type(FieldType::Boolean);
-        let allow = allow.with_label("May he subscribe?").with_value("0");
+        let allow = allow.with_label("Allow this subscription?").with_value("0");
         let form = Form::of_kind(FormType::Form, AUTHORIZATION)
-            .with_title("Somebody wants to subscribe")
-            .with_field(field("pubsub#node", "The node", name.to_owned()))
-            .with_field(field("pubsub#subscriber_jid", "Who", jid.to_string()))
+            .with_title("Subscription request")
+            .with_field(field("pubsub#node", "Node", name.to_owned()))
+            .with_field(field("pubsub#subscriber_jid", "Subscriber", jid.to_string()))
             .with_field(allow);
         let message = Stanza::message(rookery_stanza::MessageType::Normal);
         let message = message.with_from(self.address.to_jid()).with_id(self.fresh);
