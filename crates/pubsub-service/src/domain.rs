@@ -19,22 +19,22 @@ use rookery_xml::Element;
 
 use crate::{MAX_BYTES, SharedState};
 
-/// The most addresses that are affiliated with one node, or subscribed to it.
+/// Maximum number of affiliations, and of subscriptions, per pubsub node.
 const MAX_ADDRESSES: usize = 100_000;
 
-/// A domain whose home is on this node.
+/// The loaded state of a pubsub domain that this cluster node is responsible for.
 pub(crate) struct Domain {
     shared: Arc<SharedState>,
     handle: Handle,
     records: AccountRecords,
     nodes: Nodes,
-    /// Whether the store has the domain.
+    /// Whether the domain has been created in the store.
     is_stored: bool,
     /// Number of requests so far, from which ids are derived.
     count: u64,
 }
 
-/// The result of one stanza.
+/// What a pubsub domain must do in response to one stanza.
 pub(crate) enum Step {
     /// The payload of the reply and the notifications, or an error.
     Answer(Result<(Option<Element>, Vec<Notice>), StanzaError>),
@@ -44,7 +44,7 @@ pub(crate) enum Step {
     Forget(Vec<DataWrite>),
 }
 
-/// The result of a store job.
+/// The result of a store operation for a pubsub request.
 pub(crate) enum JobResult {
     Read(Option<Element>),
     Changed(ChangeResult),
@@ -214,7 +214,7 @@ impl Entity for Domain {
                 is_stored,
                 count: 0,
             };
-            // These accounts were removed while the domain had no home.
+            // Clean up after accounts that were deleted while the domain was not loaded on any node.
             let removed = removed
                 .iter()
                 .filter_map(|it| BareJid::parse(&it.name).ok());
@@ -244,12 +244,13 @@ impl Entity for Domain {
         match event {}
     }
 
-    /// The home may have been elsewhere between two changes of the members.
+    /// Reloads the domain after a cluster membership change, because another node may have owned and changed it in the
+    /// meantime.
     fn nodes_changed(&mut self, output: &mut Output<Self>) {
         output.is_stale = true;
     }
 
-    /// Each step with a job ends its batch, so there is only one.
+    /// Runs the store operation of a batch. A step that needs the store ends its batch, so there is at most one.
     fn write(&mut self, steps: Vec<&mut Step>) -> StoreFuture<JobResult> {
         let (handle, records) = (self.handle.clone(), self.records.clone());
         match steps
@@ -292,7 +293,8 @@ impl Entity for Domain {
         }
     }
 
-    /// Dropping the notice of a deleted account is safe: the store has a record of the deletion.
+    /// Bounces a stanza after a store failure. Dropping an account deletion notice is safe, because the deletion is
+    /// also recorded in the store and applied on the next load.
     fn refuse(
         shared: &SharedState,
         arrived: ServiceStanza,
@@ -312,7 +314,7 @@ impl Entity for Domain {
     }
 }
 
-/// The account whose removal a host announces in this stanza.
+/// The deleted account, if this stanza is a host's notice of an account deletion.
 fn removed_account(stanza: &Stanza, from: &Jid) -> Option<BareJid> {
     let is_presence = matches!(stanza.kind, Kind::Presence(_));
     let item = is_presence.then(|| stanza.child("item", ns::ROSTER))?;

@@ -24,19 +24,19 @@ const MAX_BYTES: u64 = 16 << 30;
 /// The settings and dependencies of the service that exist before the node runs.
 #[derive(Debug)]
 pub struct PubsubDependencies {
-    /// The settings.
+    /// The `[pubsub]` settings.
     pub config: Config,
     /// The service's domains, normalised.
     pub domains: Vec<String>,
     /// The hosts whose accounts may create nodes.
     pub hosts: Vec<String>,
-    /// The clock.
+    /// The clock for item timestamps and generated ids.
     pub clock: Clock,
     /// The metrics registry.
     pub registry: Registry,
 }
 
-/// The service. Cheap to clone.
+/// The standalone pubsub service (XEP-0060). Cheap to clone.
 #[derive(Clone)]
 pub struct Pubsub {
     shared: Arc<SharedState>,
