@@ -26,7 +26,7 @@ const EXPIRY_BYTES: usize = 5;
 /// The largest expiry time that can be encoded; means that the file never expires.
 pub(crate) const NEVER_EXPIRES: u64 = (1 << (8 * EXPIRY_BYTES)) - 1;
 
-/// The secret shared by all nodes.
+/// The cluster-wide key that signs upload URLs and hides their owners.
 #[derive(Clone)]
 pub(crate) struct Secret(Arc<[u8]>);
 
@@ -52,7 +52,7 @@ pub struct Claims {
     pub until: u64,
     /// The content type; empty if none was given.
     pub content_type: String,
-    /// The server's signature over the other fields.
+    /// The server's signature over the other fields and the file's URL token.
     pub signature: String,
 }
 
@@ -94,7 +94,7 @@ impl fmt::Debug for Secret {
 // === impl OwnerId ===
 
 impl OwnerId {
-    /// The folder of the files.
+    /// The name of the folder that holds this owner's files.
     pub(crate) fn folder(self) -> String {
         HEXLOWER.encode(&self.0)
     }
@@ -149,7 +149,8 @@ impl FileLocation {
         Some(place)
     }
 
-    /// Masks or unmasks the owner id.
+    /// XORs the owner id with a mask that is specific to this file, so that URLs do not reveal their owner. Applying
+    /// it twice restores the id.
     fn masked(&self, owner: [u8; 16], secret: &Secret) -> [u8; 16] {
         let mask = secret.half(&[b"mask", &self.random, &self.expires.to_be_bytes()]);
         std::array::from_fn(|at| {

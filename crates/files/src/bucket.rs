@@ -8,9 +8,11 @@ use object_store::{ClientConfigKey, RetryConfig};
 use crate::config::Bucket;
 use crate::file_store::OpenError;
 
-/// The sets of `AWS_*` variables that each make an identity: an access key, a web identity (IRSA), an ECS task role,
-/// and EKS Pod
-/// Identity. Without one, the library would ask the instance metadata service, which no operator has chosen.
+/// The sets of `AWS_*` variables that each provide credentials: an access key, a web identity (IRSA), an ECS task
+/// role, and EKS Pod Identity.
+///
+/// One set must be complete. Otherwise the S3 library would fall back to the instance metadata service, which the
+/// operator has not chosen.
 const IDENTITIES: [&[Key]; 4] = [
     &[Key::AccessKeyId, Key::SecretAccessKey],
     &[Key::WebIdentityTokenFile, Key::RoleArn],
@@ -21,7 +23,8 @@ const IDENTITIES: [&[Key]; 4] = [
     ],
 ];
 
-/// A client with the configured access key, or else with the identity that the environment gives the process.
+/// Builds an S3 client with the configured access key, or else with credentials from the `AWS_*` environment
+/// variables.
 pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
     let builder = if bucket.key.is_empty() {
         with_identity(AmazonS3Builder::from_env())?
@@ -31,11 +34,11 @@ pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
     };
     let mut builder = builder
         .with_bucket_name(&bucket.name)
-        // A download lasts as long as its client takes, so only silence may end it. The default limits a whole
-        // request to 30 s.
+        // A slow client can make a download take long, so rely on the read timeout. The library's default would limit
+        // the whole request to 30 s.
         .with_config(Key::Client(ClientConfigKey::Timeout), "24h")
         .with_config(Key::Client(ClientConfigKey::ReadTimeout), "30s")
-        // Users wait for these requests. The default retries for 3 minutes.
+        // Limit retries, because users wait for these requests. The library's default retries for 3 minutes.
         .with_retry(RetryConfig {
             max_retries: 4,
             retry_timeout: Duration::from_secs(10),
@@ -47,7 +50,7 @@ pub(crate) fn client(bucket: &Bucket) -> Result<AmazonS3, OpenError> {
         builder = builder.with_region(&bucket.region);
     }
     if let Some(endpoint) = &bucket.endpoint {
-        // This key takes precedence over every endpoint in the environment.
+        // `S3Endpoint` takes precedence over any endpoint set in the environment.
         builder = builder.with_config(Key::S3Endpoint, endpoint);
         builder = builder.with_allow_http(endpoint.starts_with("http://"));
     }

@@ -44,21 +44,20 @@ pub struct Bucket {
     pub endpoint: Option<String>,
     /// Region of the bucket.
     pub region: String,
-    /// The access key. Without `key` and `secret`, the workload identity in the `AWS_*` environment variables is
-    /// used: a web
-    /// identity (IRSA), EKS Pod Identity, an ECS task role, or an access key with an optional session token.
+    /// The access key. Without `key` and `secret`, the workload identity in the `AWS_*` environment variables is used:
+    /// a web identity (IRSA), EKS Pod Identity, an ECS task role, or an access key with an optional session token.
     pub key: String,
     /// The secret of the access key.
     pub secret: String,
 }
 
-/// A setting that cannot be used.
+/// An invalid `[uploads]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("uploads.{key} {text}")]
 pub struct ConfigError {
-    /// The key, below `uploads`.
+    /// The name of the invalid setting, without the `uploads.` prefix.
     pub key: &'static str,
-    /// What is wrong with its value.
+    /// What is wrong with the setting's value.
     pub text: &'static str,
 }
 

@@ -9,10 +9,11 @@ use tokio::fs;
 
 use crate::address::is_id;
 
-/// With this many entries, an account deletion that cannot reach the files fails.
+/// Maximum number of queued file deletions. At this limit, deleting an account fails while the file store is
+/// unavailable.
 const MAX_PENDING: usize = 10_000;
 
-/// The removal of one account's files.
+/// A pending removal of all files of one deleted account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Deletion {
     /// The account's folder.
@@ -29,7 +30,7 @@ pub(crate) struct PendingDeletions {
 // === impl PendingDeletions ===
 
 impl PendingDeletions {
-    /// Adds an entry durably.
+    /// Adds a deletion to the queue, and syncs it to disk.
     pub(crate) async fn add(&self, deletion: &Deletion) -> io::Result<()> {
         if self.list().await?.len() >= MAX_PENDING {
             return Err(io::Error::other("too many file deletions are pending"));
@@ -37,7 +38,7 @@ impl PendingDeletions {
         fs::create_dir_all(&self.directory).await?;
         let path = self.path(deletion);
         fs::write(&path, b"").await?;
-        // The entry, and the directories that may just have been created, up to the data directory.
+        // Sync the new file and its parent directories up to the data directory, which may just have been created.
         for path in path.ancestors().take(4).filter(|path| path.exists()) {
             fs::File::open(path).await?.sync_all().await?;
         }

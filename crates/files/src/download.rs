@@ -14,14 +14,15 @@ use tokio_util::io::ReaderStream;
 
 use crate::file_store::{OpenedFile, store_error, with_timeout};
 
-/// How much is read from a disk at once.
+/// Size of one read from a file on disk.
 const READ_BYTES: usize = 256 << 10;
 
 type Body = BoxStream<'static, Result<Bytes, Error>>;
 
 /// A download that resumes after an error, provided that the last request made progress.
 ///
-/// Buckets close connections that a slow reader leaves idle, and the library resumes only early in a download.
+/// S3 services close connections that a slow reader leaves idle, and `object_store` itself resumes only early in a
+/// download.
 struct Download {
     store: Arc<dyn ObjectStore>,
     path: Path,
@@ -91,7 +92,7 @@ impl Download {
                 Ok(None) => break,
                 Err(error) => {
                     let resumed = self.resume(error).await;
-                    resumed.inspect_err(|error| tracing::warn!(%error, "download aborted"))?;
+                    resumed.inspect_err(|error| tracing::warn!(%error, "download aborted: cannot read the rest of the file from storage"))?;
                 }
             }
         }

@@ -27,8 +27,8 @@ const MULTIPART_BYTES: usize = 5 << 20;
 /// Parts of one file that are written concurrently.
 const CONCURRENT_PARTS: usize = 2;
 
-/// The longest wait for a directory or bucket while a user waits too, retries included. Transfers are not subject to
-/// it.
+/// Timeout, including retries, for storage requests that a user waits for. It does not apply to the transfer of a
+/// file's content.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bulk removal stops after this many failures, which suggest a general fault.
@@ -51,7 +51,7 @@ pub enum OpenError {
     /// The directory cannot be used.
     #[error("uploads.directory: {} cannot be created or used: {source}; choose a directory that this user can write", path.display())]
     Directory {
-        /// The directory.
+        /// The path of the upload directory.
         path: PathBuf,
         /// The operating system's error.
         source: io::Error,
@@ -103,13 +103,13 @@ pub enum PutError {
 /// The requested byte range of a file (RFC 9110 §14.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ByteRange {
-    /// All of it.
+    /// The whole file.
     Whole,
     /// From the first offset to the second, inclusive.
     Between(u64, u64),
-    /// From this byte on.
+    /// From this byte offset to the end of the file.
     From(u64),
-    /// The last this many bytes.
+    /// This many bytes at the end of the file.
     Last(u64),
 }
 
@@ -119,9 +119,9 @@ pub struct OpenedFile {
     pub size: u64,
     /// The range that `bytes` covers.
     pub range: Range<u64>,
-    /// When it was uploaded.
+    /// When the file was uploaded.
     pub modified: SystemTime,
-    /// The content.
+    /// The file's content within `range`.
     pub bytes: BoxStream<'static, Result<Bytes, object_store::Error>>,
 }
 
@@ -131,9 +131,10 @@ pub(crate) struct Usage {
     pub(crate) bytes: u64,
     /// Bytes uploaded in the last 24 hours.
     pub(crate) today: u64,
-    /// Time of the oldest of those uploads, in seconds since the Unix epoch.
+    /// Time of the oldest upload in the last 24 hours, in seconds since the Unix epoch.
     pub(crate) since: Option<u64>,
-    /// Set if an account of this name was deleted. Slots that expire by this time belonged to it.
+    /// Set if an account of this name was deleted. Upload slots that expire by this time were issued to the deleted
+    /// account, and are refused.
     pub(crate) deleted: Option<u64>,
 }
 
@@ -194,14 +195,14 @@ impl FileStore {
             }
         };
         if outcome.is_err() {
-            // For a small file there is no multipart upload to abort.
+            // Ignore the result of the abort: a small file has no multipart upload to abort.
             drop(writer.abort().await);
             return outcome;
         }
         Ok(writer.shutdown().await.map_err(store_error)?)
     }
 
-    /// A file or a part of it; `None` if it is not there.
+    /// Opens a file, or a byte range of it; `None` if the file does not exist.
     pub(crate) async fn get(
         &self,
         place: &FileLocation,
@@ -223,7 +224,8 @@ impl FileStore {
             Err(error) if part == ByteRange::Whole => return Err(error.into()),
             Err(error) => error,
         };
-        // The library has no error of its own for an unsatisfiable range. Only the size tells it from a failure.
+        // `object_store` has no specific error for an unsatisfiable range, so read the file's size to distinguish that
+        // from a storage failure.
         match with_timeout(self.store.head(&path)).await {
             Ok(file) if !part.starts_within(file.size) => {
                 Err(PutError::OutOfRange { size: file.size })
@@ -319,7 +321,7 @@ impl FileStore {
         {
             match result {
                 Ok(_) => removed += 1,
-                // Another node was faster.
+                // Another node has already removed the file.
                 Err(object_store::Error::NotFound { .. }) => {}
                 // One locked object must not block the removal of the rest.
                 Err(error) => failures.push(error),

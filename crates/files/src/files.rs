@@ -34,7 +34,7 @@ const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// How often pending deletions are retried.
 const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The most uploads of one account that run or wait on a node. More are refused.
+/// Maximum number of running or waiting uploads per account on one node. Further uploads are refused.
 const MAX_UPLOADS_PER_ACCOUNT: usize = 32;
 
 const DAY: u64 = 24 * 60 * 60;
@@ -57,9 +57,9 @@ pub struct Files {
 pub struct FilesDependencies<'a> {
     /// The default upload directory. Pending deletions are always kept below it.
     pub usual: PathBuf,
-    /// The secret shared by all nodes.
+    /// The cluster-wide key that signs upload URLs.
     pub secret: &'a [u8],
-    /// The clock.
+    /// The clock for slot and file expiry.
     pub clock: Clock,
     /// Where metrics are registered.
     pub registry: &'a Registry,
@@ -68,11 +68,11 @@ pub struct FilesDependencies<'a> {
 /// A client's request for an upload slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlotRequest {
-    /// Its name.
+    /// The file's name.
     pub name: String,
-    /// Its size in bytes.
+    /// The file's size in bytes.
     pub size: u64,
-    /// Its content type, if the client gave one.
+    /// The file's content type, if the client gave one.
     pub content_type: Option<String>,
     /// The latest expiry time that the client wants, in seconds since the Unix epoch.
     pub expires: Option<u64>,
@@ -224,7 +224,7 @@ impl Files {
                 self.metrics.received.add(claims.size);
                 Outcome::Stored
             }
-            Err(PutError::Quota) => return received, // It is counted.
+            Err(PutError::Quota) => return received, // `check_quota` has already counted this outcome.
             Err(PutError::Store(error)) => {
                 tracing::error!(%error, "cannot store an uploaded file");
                 Outcome::Failed
@@ -272,7 +272,7 @@ impl Files {
             turns.retain(|_, turn| Arc::strong_count(turn) > 1);
             Arc::clone(turns.entry(owner).or_default())
         };
-        // The map holds one reference.
+        // Each upload holds one reference to the lock, and the map holds one more.
         if Arc::strong_count(&turn) > MAX_UPLOADS_PER_ACCOUNT + 1 {
             return Err(PutError::Busy);
         }
@@ -346,7 +346,7 @@ impl ExternalAccountData for Files {
     }
 }
 
-/// Removes expired files and retries pending deletions, as long as the scope lives.
+/// Spawns the background tasks that remove expired files and retry pending deletions.
 ///
 /// # Errors
 /// When the node is being stopped.

@@ -30,7 +30,7 @@ pub fn describe(registry: &rookery_telemetry::Registry) {
     metrics::Metrics::register(registry);
 }
 
-/// Checks that a client for the bucket can be made with this process's environment. It connects to nothing.
+/// Checks that the bucket settings and the environment suffice to build an S3 client. Makes no network requests.
 ///
 /// # Errors
 /// When there are no credentials, or the settings are invalid.

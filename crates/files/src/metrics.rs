@@ -19,7 +19,7 @@ label! {
     }
 }
 
-/// The metrics of this crate.
+/// The metrics of the upload service.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) uploads: CounterFamily<Outcome>,
