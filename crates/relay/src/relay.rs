@@ -36,12 +36,13 @@ const CONNECTIONS_PER_MINUTE: u32 = 60;
 const MAX_TRACKED_NETWORKS: usize = 10_000;
 /// A stream is closed after this long without traffic in either direction.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-/// Task slots for connections in the handshake or without a stream, beyond those for `max_streams`.
+/// Extra task capacity, beyond that for `max_streams`, for connections that are in the handshake or not yet paired.
 const SPARE_TASK_SLOTS: usize = 1024;
 /// Size of the copy buffer.
 const BUFFER_BYTES: usize = 32 * 1024;
 
-/// The relay. Cheap to clone.
+/// The SOCKS5 bytestreams proxy (XEP-0065), which pairs client connections and copies bytes between them. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct Relay {
     shared: Arc<RelayState>,
@@ -88,7 +89,7 @@ impl Relay {
         self.shared.config.set(config);
     }
 
-    /// Listens until the drain begins, and returns the bound addresses.
+    /// Listens for SOCKS5 connections until the node begins to shut down, and returns the bound addresses.
     ///
     /// # Errors
     /// The first address that cannot be listened on.
@@ -128,7 +129,7 @@ impl Relay {
                 }
                 let serving = self.clone().serve(socket, peer);
                 if let Err(error) = self.shared.tasks.spawn("client", serving) {
-                    tracing::warn!(%peer, %error, "relay connection refused");
+                    tracing::warn!(%peer, %error, "relay connection refused: cannot start a task for it");
                 }
             }
         }
@@ -140,7 +141,7 @@ impl Relay {
         match greeted.map_err(io::Error::from).flatten() {
             Ok(stream) => {
                 sleep(ACTIVATION_TIMEOUT).await;
-                // An activated stream has already been removed.
+                // Close the stream's connections if they are still waiting. Activation has removed them otherwise.
                 self.shared.waiting.lock().remove(&stream);
             }
             Err(error) => tracing::debug!(%peer, %error, "relay connection refused"),

@@ -17,7 +17,7 @@ use crate::relay::{ActivationError, Relay};
 
 const NAMESPACE: &str = "http://jabber.org/protocol/bytestreams";
 
-/// The relay as a service. Cheap to clone.
+/// The XMPP service through which clients discover the SOCKS5 relay and activate streams. Cheap to clone.
 #[derive(Clone)]
 pub struct RelayService {
     shared: Arc<ServiceState>,
@@ -51,7 +51,7 @@ impl RelayService {
         }
     }
 
-    /// The relay.
+    /// The SOCKS5 relay whose streams this service activates.
     pub fn relay(&self) -> &Relay {
         &self.shared.relay
     }
@@ -59,7 +59,7 @@ impl RelayService {
     /// Starts to accept stanzas.
     pub fn open(&self, inlet: Arc<dyn ServiceInlet>, scope: TaskScope) {
         if self.shared.running.set((inlet, scope)).is_err() {
-            tracing::error!("the relay is open already");
+            tracing::error!("bug: the relay service was opened twice; the second call is ignored");
         }
     }
 }
