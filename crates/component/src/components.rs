@@ -24,13 +24,13 @@ use crate::stream::SecretDirectory;
 pub struct Credentials {
     /// The component's domain, normalised.
     pub name: String,
-    /// The shared secret.
+    /// The secret with which the component authenticates.
     pub secret: Secret,
     /// Serialised stanzas to send to the component after its handshake.
     pub greeting: Vec<u8>,
 }
 
-/// All components. Cheap to clone.
+/// The registry of configured external components, with their secrets and outgoing queues. Cheap to clone.
 #[derive(Clone)]
 pub struct Components {
     inner: Arc<Inner>,
@@ -53,7 +53,7 @@ struct Component {
 /// A component's queue, and the waker of its connection.
 struct Link {
     queue: Queue,
-    /// Whether the component has since connected to another node.
+    /// Whether the component has opened a newer connection to another cluster node.
     is_replaced: bool,
     waker: Option<Waker>,
 }

@@ -57,7 +57,7 @@ pub struct Component {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum RosterAccess {
-    /// No access.
+    /// The component has no access to rosters.
     #[default]
     None,
     /// Read rosters and receive roster pushes.
@@ -77,7 +77,7 @@ impl Listener {
     /// Checks the constraints that the types cannot express.
     ///
     /// # Errors
-    /// The first limit that is zero.
+    /// Returns an error that names the first limit that is zero.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let limits = [
             ("connections", self.connections),

@@ -50,7 +50,7 @@ struct Connection {
     stream: Stream,
     /// The component's domain, once it has authenticated.
     component: Option<String>,
-    /// Whether the connection is registered with the other nodes.
+    /// Whether the other cluster nodes have been told that the component is connected here.
     is_attached: bool,
     credit: Arc<Credit>,
     input: Box<[u8]>,
@@ -64,7 +64,7 @@ struct WriteBuffer {
     /// Total bytes written before the current buffer.
     before: u64,
     buffer: Vec<u8>,
-    /// How much of the buffer is written.
+    /// Number of bytes at the start of `buffer` that have been written to the socket.
     sent: usize,
 }
 
@@ -88,7 +88,7 @@ struct ConnectionDriver {
     lease_lost: Option<BoxFuture<'static, ()>>,
 }
 
-/// Starts a connection on this arbiter.
+/// Starts the actor for an accepted component connection on the current worker thread.
 pub(crate) fn accept(
     socket: std::net::TcpStream,
     peer: SocketAddr,
@@ -103,7 +103,7 @@ pub(crate) fn accept(
     let socket = match TcpStream::from_std(socket) {
         Ok(socket) => socket,
         Err(error) => {
-            return tracing::warn!(%peer, %error, "cannot register the component's socket");
+            return tracing::warn!(%peer, %error, "component connection closed: cannot register its socket with the runtime");
         }
     };
     let stream = Stream::new(
@@ -153,7 +153,7 @@ impl Actor for Connection {
 }
 
 impl Connection {
-    /// Calls the stream state machine, and carries out its effects.
+    /// Calls the stream state machine, and performs the actions that it requests.
     fn drive(&mut self, act: impl FnOnce(&mut Stream, std::time::Instant, &mut Vec<Effect>)) {
         let now = self.edge.clock.now();
         let (mut effects, mut stanzas) = (Vec::new(), Vec::new());
@@ -225,11 +225,11 @@ impl Connection {
         let (kind, error) = (fault.stanza.kind, &fault.error);
         let metrics = self.edge.components.metrics();
         metrics.refused.of(component).get(()).increment();
-        tracing::debug!(component, kind = kind.name(), %error, "a component's stanza is refused");
+        tracing::debug!(component, kind = kind.name(), %error, "rejected an invalid stanza from a component");
         let Some(mut reply) = fault.reply() else {
             return;
         };
-        // Every stanza on the stream has a sender and a recipient.
+        // XEP-0114 requires `from` and `to` on every stanza, so fill in the component's JID where one is missing.
         let component = Jid::parse(component).ok();
         reply.from = reply.from.or_else(|| component.clone());
         reply.to = reply.to.or(component);
@@ -260,7 +260,7 @@ impl Connection {
         self.release_queue();
     }
 
-    /// Counts a failed attempt, if the peer never authenticated.
+    /// Counts a failed connection attempt, if the peer never authenticated.
     fn failed(&self, attempt: Attempt) {
         if self.component.is_none() {
             let metrics = self.edge.components.metrics();
@@ -288,7 +288,7 @@ impl Connection {
         );
         let returning = self.edge.inlet.returned(left, Unreachable::Unread);
         if let Err(error) = self.edge.scope.spawn("component-returns", returning) {
-            tracing::error!(%error, "stanzas for a component could not be returned");
+            tracing::error!(%error, "cannot bounce stanzas that a component did not read; their senders get no error");
         }
     }
 
@@ -297,7 +297,8 @@ impl Connection {
         self.output.waiting() < MAX_UNWRITTEN_BYTES && self.credit.available(cx.waker())
     }
 
-    /// Reads available input, up to a fair share. Ready when the connection has ended.
+    /// Reads and processes input, yielding after a few reads so that other tasks can run. Returns `Ready` when the
+    /// connection has ended.
     fn poll_read(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         for _ in 0..MAX_READS_PER_POLL {
             if self.stream.has_more() {
@@ -393,7 +394,7 @@ impl WriteBuffer {
             self.sent += taken;
         }
         self.before = self.written();
-        // An idle component keeps no large buffer.
+        // Free the buffer, so that an idle connection does not keep a large allocation.
         self.buffer = Vec::new();
         self.sent = 0;
         Poll::Ready(Ok(()))
@@ -425,21 +426,22 @@ impl ActorFuture<Connection> for ConnectionDriver {
         }
         let ended = connection.poll_read(cx).is_ready();
         if !connection.edge.lease.holds() {
-            // Without a lease, disconnect so that the component reconnects to a node that is in the cluster.
+            // This node has lost its cluster lease. Disconnect, so that the component reconnects to a healthy node.
             ctx.stop();
             return Poll::Ready(());
         }
-        // This must follow the read, which may complete the handshake, and precede the write of queued stanzas.
+        // Check for a newer connection after the read, which may complete the handshake, and before writing queued
+        // stanzas.
         connection.watch_owner(cx);
         let wrote_first = connection.output.waiting() >= MAX_UNWRITTEN_BYTES;
         let written = connection.poll_write(cx);
         if wrote_first && connection.output.waiting() < MAX_UNWRITTEN_BYTES {
-            // Nothing else would wake the task to resume reading.
+            // The write has freed buffer space. Wake the task to resume reading, because nothing else would.
             cx.waker().wake_by_ref();
         }
         let broken = matches!(&written, Poll::Ready(Err(_)));
         if let (Phase::Leaving(_), Poll::Ready(Ok(()))) = (connection.phase, &written) {
-            // The component closes its side when it sees the end of ours.
+            // Shut down the write side; the component then closes its side of the connection.
             drop(Pin::new(&mut connection.socket).poll_shutdown(cx));
         }
         if ended || broken || self.poll_timer(connection, cx).is_ready() {

@@ -28,11 +28,11 @@ pub(crate) struct ListenerContext {
     pub(crate) components: Components,
     /// Signals that connections must close.
     pub(crate) drain: DrainSignal,
-    /// The node's lease, without which it must not serve.
+    /// The node's cluster lease. Without it, the node must not serve components.
     pub(crate) lease: Lease,
     /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,
-    /// The credit of each component.
+    /// The limit on stanzas and bytes from one component that may be in processing at once.
     pub(crate) in_flight: Load,
     pub(crate) places: ConnectionLimiter,
     /// Runs the listeners, and the tasks that bounce undelivered stanzas.

@@ -8,7 +8,7 @@ use rookery_xml::{Header, StreamNamespaces, escape_attribute};
 /// The content namespace of streams opened by components.
 pub(crate) const ACCEPT: &str = "jabber:component:accept";
 
-/// Longer language tags are ignored (RFC 5646 §4.4.1).
+/// Maximum length of the header's `xml:lang`. Longer language tags are ignored (RFC 5646 §4.4.1).
 const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 
 /// A component's valid stream header.
@@ -16,7 +16,7 @@ const MAX_LANGUAGE_TAG_BYTES: usize = 35;
 pub(crate) struct PeerHeader {
     /// The domain that the component claims, normalised.
     pub(crate) component: String,
-    /// The language of its stanzas.
+    /// The default language of the component's stanzas, from the header's `xml:lang`.
     pub(crate) lang: Option<Arc<str>>,
     /// The namespaces that the header declares.
     pub(crate) declared: StreamNamespaces,
@@ -74,7 +74,7 @@ impl PeerHeader {
     }
 }
 
-/// Appends the server's header.
+/// Appends the server's stream header to `out`.
 pub(crate) fn write(from: Option<&str>, id: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(b"<?xml version='1.0'?><stream:stream");
     let mut attribute = |name: &str, value: &str| {

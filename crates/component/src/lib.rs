@@ -47,15 +47,15 @@ pub struct ListenerDependencies {
     pub attendance: Option<Arc<dyn ServiceDirectory>>,
     /// The threads that run connections.
     pub arbiters: Vec<ArbiterHandle>,
-    /// The clock.
+    /// The clock for timeouts and rate limits.
     pub clock: Clock,
     /// The configured components.
     pub components: Components,
-    /// The node's lease, without which it must not serve.
+    /// The node's cluster lease. Without it, the node must not serve components.
     pub lease: Lease,
     /// Receives inbound stanzas for routing.
     pub inlet: Arc<dyn ServiceInlet>,
-    /// Owns the listeners.
+    /// The task scope that runs the accept loops.
     pub scope: TaskScope,
     /// `[stream]`: limits and timeouts, the same as for clients.
     pub stream: rookery_stream::Config,

@@ -1,4 +1,4 @@
-//! Accepts connections of components, and gives each to an arbiter.
+//! Accepts component connections, and assigns each to a worker thread.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ const LISTENER_OPTIONS: ListenerOptions = ListenerOptions {
     keepalive: Duration::from_secs(60),
 };
 
-/// Listens on `addresses` until the drain begins. Binds all of them or none.
+/// Listens on `addresses` until the node begins to shut down. Binds all addresses or none.
 pub(crate) fn listen(
     addresses: &[SocketAddr],
     edge: &Arc<ListenerContext>,
@@ -33,7 +33,7 @@ pub(crate) fn listen(
     Ok(local)
 }
 
-/// Accepts connections until the drain begins.
+/// Accepts component connections until the node begins to shut down.
 async fn accept_loop(listener: TcpListener, edge: Arc<ListenerContext>) {
     let (mut drain, next) = (edge.drain.clone(), AtomicUsize::new(0));
     loop {
@@ -45,7 +45,7 @@ async fn accept_loop(listener: TcpListener, edge: Arc<ListenerContext>) {
             continue;
         };
         if let Err(error) = admit(socket, peer, &edge, &next) {
-            tracing::debug!(%peer, %error, "the connection broke while it was accepted");
+            tracing::debug!(%peer, %error, "component connection dropped while it was being accepted");
         }
     }
 }
@@ -60,7 +60,7 @@ fn admit(
         Ok(place) => place,
         Err(reason) => {
             edge.components.metrics().attempts.of(reason).increment();
-            tracing::warn!(%peer, ?reason, "a connection of a component was not accepted");
+            tracing::warn!(%peer, ?reason, "component connection refused: a connection limit of listener.component is reached");
             return Ok(());
         }
     };
@@ -70,7 +70,7 @@ fn admit(
         return Ok(());
     };
     if !arbiter.spawn_fn(move || connection::accept(socket, peer, place, edge)) {
-        return Err(io::Error::other("the arbiter has ended"));
+        return Err(io::Error::other("the worker thread has stopped"));
     }
     Ok(())
 }

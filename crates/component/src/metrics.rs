@@ -41,14 +41,14 @@ label! {
         Absent = "absent",
         /// The component's queue is full.
         QueueFull = "queue_full",
-        /// The component did not read it in time.
+        /// The component did not read the stanza in time.
         Unread = "unread",
         /// The connection ended before the stanza was written.
         ConnectionLost = "connection_lost",
     }
 }
 
-/// The metrics of this crate.
+/// The metrics of external components.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) connections: Gauge,

@@ -9,7 +9,7 @@ use std::time::Instant;
 use rookery_delivery::ServiceStanza;
 use rookery_stanza::Kind;
 
-/// The limits of a queue.
+/// The maximum number of stanzas and bytes queued for one component.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct QueueLimits {
     pub(crate) stanzas: usize,
@@ -26,7 +26,7 @@ pub(crate) struct Queue {
     room: QueueLimits,
     owner: Option<ConnectionId>,
     waiting: VecDeque<ServiceStanza>,
-    /// Stanzas in the owner's write buffer, each with the offset at which it ends.
+    /// Stanzas in the connection's write buffer, each with the stream offset at which it ends.
     handed: VecDeque<(u64, ServiceStanza)>,
     /// Total size of `waiting` and `handed`.
     bytes: usize,
@@ -72,7 +72,8 @@ impl Queue {
         self.waiting.push_back(outward);
     }
 
-    /// Gives the queue to a new connection, and returns the previous owner. Its unwritten stanzas are sent first.
+    /// Assigns the queue to a new connection, and returns the previous one. Stanzas that the previous connection had
+    /// buffered but not written are sent first.
     pub(crate) fn take_over(&mut self, owner: ConnectionId) -> Option<ConnectionId> {
         for (_, outward) in std::mem::take(&mut self.handed).into_iter().rev() {
             self.waiting.push_front(outward);
@@ -80,8 +81,8 @@ impl Queue {
         self.owner.replace(owner)
     }
 
-    /// Appends queued stanzas to the owner's buffer until it has `piece` bytes. `before` is the number of bytes that
-    /// the connection has written before this buffer.
+    /// Appends queued stanzas to the connection's write buffer until it has `piece` bytes. `before` is the number of
+    /// bytes that the connection has written before this buffer.
     pub(crate) fn write(&mut self, before: u64, buffer: &mut Vec<u8>, piece: usize) {
         while buffer.len() < piece
             && let Some(outward) = self.waiting.pop_front()
@@ -92,7 +93,8 @@ impl Queue {
         }
     }
 
-    /// Records the total bytes that the owner has written. Returns the kinds of the stanzas now delivered.
+    /// Records the total bytes that the connection has written to its socket. Returns the kinds of the stanzas now
+    /// delivered.
     pub(crate) fn written(&mut self, bytes: u64) -> Vec<Kind> {
         let mut kinds = Vec::new();
         while self.handed.front().is_some_and(|(end, _)| *end <= bytes)
@@ -107,8 +109,8 @@ impl Queue {
         kinds
     }
 
-    /// Removes queued stanzas that entered the server before this time. Those already in the owner's buffer only
-    /// return their sender's credit.
+    /// Removes and returns the queued stanzas that entered the server before this time. Overdue stanzas already in the
+    /// write buffer stay, but stop counting against their sender's in-flight limit.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let handed = self.handed.iter_mut().map(|(_, outward)| outward);
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, handed, before);
@@ -117,7 +119,7 @@ impl Queue {
         overdue
     }
 
-    /// Removes the owner, and returns the undelivered stanzas in order.
+    /// Detaches the queue from its connection, and returns the undelivered stanzas in order.
     pub(crate) fn abandon(&mut self) -> Vec<ServiceStanza> {
         self.owner = None;
         self.bytes = 0;

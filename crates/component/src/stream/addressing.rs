@@ -24,7 +24,7 @@ pub(super) fn check(stanza: &Stanza, component: &str) -> Result<(), AddressingEr
             AddressingError::Stream(StreamCondition::InvalidFrom)
         }),
         (Some(_), Some(_)) => Ok(()),
-        // RFC 6120 §4.9.3.7.
+        // RFC 6120 §4.9.3.7: a missing `from` or `to` closes the stream with `improper-addressing`.
         _ => Err(AddressingError::Stream(StreamCondition::ImproperAddressing)),
     }
 }
@@ -39,7 +39,8 @@ fn is_unescaped(from: &Jid, component: &str) -> bool {
     })
 }
 
-/// The fault for a stanza with a malformed sender. The error goes to the component's own JID, the only usable one.
+/// Builds the `jid-malformed` rejection for a stanza with a malformed sender. The error goes to the component's own
+/// JID, because the sender's is unusable.
 pub(super) fn sender_malformed(mut stanza: Stanza) -> Box<StanzaFault> {
     stanza.from = None;
     let text = "the sender's address is malformed; names have to be escaped (XEP-0106)";

@@ -18,7 +18,7 @@ use self::addressing::AddressingError;
 use crate::header::{self, ACCEPT, PeerHeader};
 use crate::secret::Secret;
 
-/// Approximate limit of the effects from one call of [`Stream::receive`].
+/// Approximate maximum number of actions that one call of [`Stream::receive`] produces.
 const MAX_EFFECTS_PER_CALL: usize = 64;
 /// The end tag of the server's streams.
 const END: &[u8] = b"</stream:stream>";
@@ -29,14 +29,14 @@ pub(crate) trait SecretDirectory: Send + Sync + std::fmt::Debug {
     fn secret(&self, component: &str) -> Option<Secret>;
 }
 
-/// An action for the I/O layer. Effects are carried out in order.
+/// An action that a component stream asks the I/O layer to perform. Actions are performed in order.
 #[derive(Debug)]
 pub(crate) enum Effect {
     /// Write these bytes.
     Send(Bytes),
     /// The peer has authenticated as this component, and now owns its queue.
     Opened(String),
-    /// A stanza of the component, with a sender of its domain and a recipient.
+    /// Route this stanza from the component. It has a recipient, and a sender in the component's domain.
     Stanza(Stanza),
     /// A stanza to answer with an error; the stream continues.
     Fault(Box<StanzaFault>),
@@ -49,13 +49,13 @@ pub(crate) enum Effect {
 /// Why a stream ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CloseReason {
-    /// The component closed it, or sent a stream error.
+    /// The component closed the stream, or sent a stream error.
     ByPeer,
-    /// This error is sent to the component.
+    /// The server closes the stream by sending this error to the component.
     Error(StreamError),
 }
 
-/// The server's side of one stream.
+/// The server's side of one component stream (XEP-0114), as a state machine without I/O.
 #[derive(Debug)]
 pub(crate) struct Stream {
     config: Arc<Config>,
@@ -65,7 +65,8 @@ pub(crate) struct Stream {
     /// The stream id, which must be unguessable.
     id: String,
     greeting: Option<Opened>,
-    /// Frames may remain in the buffer, because the last call reached its effect limit.
+    /// Whether unprocessed input may remain in the buffer, because the last call to `receive` reached its limit of
+    /// actions.
     has_more: bool,
     /// The time of the last input or keepalive; before the handshake, the time of connection.
     since: Instant,
@@ -78,18 +79,18 @@ struct Opened {
     client_namespaces: StreamNamespaces,
 }
 
-/// What the stream waits for.
+/// The negotiation state of a component stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// The stream header.
+    /// Waiting for the component's stream header.
     Header,
-    /// The `<handshake/>`.
+    /// Waiting for the component's `<handshake/>`.
     Handshake,
-    /// Stanzas.
+    /// The component is authenticated, and stanzas are exchanged.
     Open,
-    /// The component's closing tag, until this deadline.
+    /// Waiting for the component's closing tag, until this deadline.
     Closing(Instant),
-    /// Nothing: the stream is closed.
+    /// The stream is closed.
     Closed,
 }
 
@@ -170,7 +171,7 @@ impl Stream {
         }
     }
 
-    /// When [`tick`](Self::tick) is due, unless something happens before.
+    /// When [`tick`](Self::tick) must next be called, unless input arrives first.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         let seconds = match self.state {
             State::Open if self.config.keepalive_seconds == 0 => return None,
@@ -340,7 +341,7 @@ impl Stream {
     /// Handles a stream error from the component: both sides close the stream (RFC 6120 §4.9.1.1).
     fn peer_failed(&mut self, error: &Element, now: Instant, effects: &mut Vec<Effect>) {
         let error = StreamError::parse(error);
-        tracing::debug!(stream = self.id, %error, "a component reports an error");
+        tracing::debug!(stream = self.id, %error, "a component sent a stream error; closing its stream");
         effects.push(Effect::Closing(CloseReason::ByPeer));
         effects.push(Effect::Send(Bytes::from_static(END)));
         self.await_end(now);
