@@ -7,13 +7,13 @@ use std::process::Command;
 use crate::finding::Report;
 use crate::repository::{Repository, RepositoryError};
 
-/// The paths of the documents, and the commands that print them.
+/// The file that lists each generated document with the command that prints it.
 const LIST: &str = "docs/generated.toml";
 
 /// Why the documents cannot be generated.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DocumentsError {
-    #[error("{LIST} is absent")]
+    #[error("{LIST}, the list of generated documents, is missing")]
     NoList,
     #[error("{LIST}: {0}")]
     List(#[from] toml::de::Error),
@@ -42,7 +42,7 @@ pub(crate) fn write(repository: &Repository) -> Result<Report, DocumentsError> {
         }
     }
     let summary = match written.as_slice() {
-        [] => "all documents were fresh".to_owned(),
+        [] => "all generated documents are up to date".to_owned(),
         paths => format!("wrote {}", paths.join(", ")),
     };
     Ok(Report {

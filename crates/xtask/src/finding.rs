@@ -2,28 +2,28 @@
 
 use std::fmt;
 
-/// One problem.
+/// A problem that a repository check found, with its location.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// A file of the repository, from its root.
+    /// The path of the affected file, relative to the repository root.
     path: String,
-    /// The line in that file, counted from 1; `None` when the whole file is meant.
+    /// The affected line, counted from 1; `None` if the problem concerns the whole file.
     line: Option<usize>,
     /// What is wrong and what to do.
     message: String,
 }
 
-/// The result of a check that could run.
+/// The result of a repository check that ran to completion.
 #[derive(Debug)]
 pub(crate) struct Report {
     /// The line to print if there are no findings.
     pub(crate) summary: String,
-    /// Everything that was found; empty means that the check passed.
+    /// The problems found; empty if the check passed.
     pub(crate) findings: Vec<Finding>,
 }
 
 impl Finding {
-    /// A finding about a whole file.
+    /// Creates a violation that concerns a whole file.
     pub(crate) fn file(path: &str, message: impl Into<String>) -> Self {
         Self {
             path: path.to_owned(),
@@ -32,7 +32,7 @@ impl Finding {
         }
     }
 
-    /// A finding about one line; `index` counts from 0, as `enumerate` does.
+    /// Creates a violation that concerns one line. `index` counts from 0, as `enumerate` does.
     pub(crate) fn line(path: &str, index: usize, message: impl Into<String>) -> Self {
         Self {
             path: path.to_owned(),

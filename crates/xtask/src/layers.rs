@@ -1,4 +1,4 @@
-//! A crate depends only on crates of strictly lower layers, by the table in the workspace's `Cargo.toml`.
+//! Checks that each crate depends only on crates of lower layers, as listed in the workspace's `Cargo.toml`.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,10 @@ use cargo_metadata::{DependencyKind, Metadata, MetadataCommand};
 
 use crate::finding::{Finding, Report};
 
-/// A crate's layer in the table.
+/// A crate's layer in `[workspace.metadata.layers]`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Layer {
-    /// Part of the product; a higher number may use a lower one.
+    /// A product crate, which may depend only on crates with a lower level.
     Level(u8),
     /// A development crate: it may use everything, and only tests and other development crates may use it.
     Development,
@@ -26,7 +26,7 @@ struct Member {
 /// A dependency on another crate of the repository.
 #[derive(Debug)]
 struct Edge {
-    /// The folder under `crates/`; `None` when it lies elsewhere.
+    /// The dependency's folder under `crates/`; `None` if the dependency is outside `crates/`.
     to: Option<String>,
     development: bool,
 }
@@ -46,7 +46,7 @@ pub(crate) enum LayersError {
 
 type Table = BTreeMap<String, Layer>;
 
-/// Reads the workspace and checks it.
+/// Checks the dependencies of all workspace crates against the layer table.
 pub(crate) fn run() -> Result<Report, LayersError> {
     let metadata = MetadataCommand::new()
         .no_deps()
@@ -159,7 +159,7 @@ fn check_edge(table: &Table, from: Layer, edge: &Edge) -> Result<(), String> {
             "depends on a package outside crates/; move what it needs into a crate".to_owned(),
         );
     };
-    // A crate that is in no layer has a finding of its own.
+    // A dependency that is in no layer is reported separately.
     let Some(&to) = table.get(name) else {
         return Ok(());
     };
@@ -172,7 +172,7 @@ fn check_edge(table: &Table, from: Layer, edge: &Edge) -> Result<(), String> {
         (Layer::Level(upper), Layer::Level(lower)) if upper > lower => Ok(()),
         (Layer::Level(from), Layer::Level(to)) => Err(format!(
             "layer {from} depends on {name} of layer {to}; \
-             define a port in a lower layer and let a higher one join the two"
+             define a trait in a lower layer and connect the two crates in a higher one"
         )),
     }
 }

@@ -1,18 +1,19 @@
-//! Checks that every server requirement (MUST, MUST NOT) of a standard has a scene, a test or a stated exemption.
+//! Checks that every server requirement (MUST, MUST NOT) of a standard has a conformance scene (a scripted XMPP
+//! exchange), a test or a stated exemption.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::finding::{Finding, Report};
 use crate::repository::{Repository, RepositoryError};
 
-/// The table: one requirement per line, with tab-separated columns.
+/// The requirements table: one requirement per line, with tab-separated columns.
 const TABLE: &str = "docs/protocol/musts.tsv";
-/// The first line of the table.
+/// The header line of the requirements table.
 const HEADER: &str = "standard\tsection\tdemand\tevidence";
-/// The directory and file extension of scenes.
+/// The directory and file extension of conformance scenes, which are scripted XMPP exchanges.
 const SCENES: (&str, &str) = ("tests/conformance/scenes/", ".scene");
 
-/// The scenes and tests that can serve as evidence.
+/// The conformance scenes and Rust tests that the requirements table may cite as evidence.
 #[derive(Debug, Default)]
 struct KnownEvidence {
     /// Scene names: paths below the scene directory, without the extension.
@@ -105,7 +106,7 @@ fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
             Ok((demand, scenes)) => {
                 named.extend(scenes);
                 if !seen.insert(demand) {
-                    findings.push(Finding::line(TABLE, index, "this demand is listed twice"));
+                    findings.push(Finding::line(TABLE, index, "this requirement is listed twice"));
                 }
             }
             Err(message) => findings.push(Finding::line(TABLE, index, message)),
@@ -167,13 +168,13 @@ fn check_evidence<'a>(evidence: &'a str, shown: &KnownEvidence) -> Result<Vec<&'
     }
     if evidence.is_empty() {
         return Err(
-            "no evidence; name a scene:, a test: or the reason why none: exists".to_owned(),
+            "the evidence column is empty; give scene:NAME, test:PATH or none: REASON".to_owned(),
         );
     }
     Ok(scenes)
 }
 
-/// Checks that a crate has a function: `crate::path::to::function`.
+/// Checks that the test named by `crate::path::to::function` exists in that crate.
 fn check_test(path: &str, shown: &KnownEvidence) -> Result<(), String> {
     let name = path
         .split("::")

@@ -9,7 +9,7 @@ use std::{fs, io};
 #[derive(Debug)]
 pub(crate) struct Repository {
     root: PathBuf,
-    /// Paths from the root, parts joined with `/`.
+    /// The paths of all files, relative to the repository root and separated by `/`.
     files: BTreeSet<String>,
 }
 
@@ -48,7 +48,7 @@ impl Repository {
         Ok(Self { root, files })
     }
 
-    /// All files, sorted, from the root.
+    /// The paths of all files, sorted and relative to the repository root.
     pub(crate) fn files(&self) -> impl Iterator<Item = &str> {
         self.files.iter().map(String::as_str)
     }
@@ -85,7 +85,7 @@ impl Repository {
             })
     }
 
-    /// The text of a file; `None` when it is not text.
+    /// Reads a file as text; `None` if it is not valid UTF-8.
     pub(crate) fn text(&self, path: &str) -> Result<Option<String>, RepositoryError> {
         let bytes = fs::read(self.root.join(path)).map_err(|source| RepositoryError::Read {
             path: path.to_owned(),

@@ -1,4 +1,4 @@
-//! The baseline file: one line per case, with its cost and the reason for it.
+//! The benchmark baseline file: one line per case, with its cost and the reason for the last change.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -18,18 +18,18 @@ const HEADER: &str = "\
 /// 10 % to a small case.
 const MIN_TOLERANCE: u64 = 100;
 
-/// The cost of one iteration of a case.
+/// The instructions and allocations of one iteration of a benchmark case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Cost {
     pub(super) instructions: u64,
     pub(super) allocations: u64,
 }
 
-/// The recorded costs.
+/// The recorded costs of all benchmark cases.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Baseline {
-    /// The architecture on which they were measured.
+    /// The CPU architecture on which the costs were measured.
     pub(super) architecture: String,
     cases: BTreeMap<String, Entry>,
 }
@@ -45,7 +45,7 @@ struct Entry {
 // === impl Cost ===
 
 impl Cost {
-    /// Whether this is more than a tenth above the other, in instructions or in allocations.
+    /// Whether this cost is more than 10 % above `other`, in instructions or in allocations.
     fn exceeds(self, other: Self) -> bool {
         let noise = MIN_TOLERANCE.max(other.instructions / 10);
         self.instructions > other.instructions + noise
@@ -81,7 +81,7 @@ impl Baseline {
         let mut findings = Vec::new();
         for (case, cost) in costs {
             match self.cost(case) {
-                None => findings.push(wrong(format!("has no {case:?}; {RECORD}"))),
+                None => findings.push(wrong(format!("no baseline for case {case:?}; {RECORD}"))),
                 Some(before) if cost.exceeds(before) => findings.push(wrong(format!(
                     "{case:?} costs {} instructions and {} allocations, recorded are {} and {}; fix that, or {RECORD}",
                     cost.instructions, cost.allocations, before.instructions, before.allocations
@@ -94,7 +94,7 @@ impl Baseline {
         findings
     }
 
-    /// How many cases cost a tenth less than recorded.
+    /// The number of cases whose cost is more than 10 % below the baseline.
     pub(super) fn improved(&self, costs: &BTreeMap<String, Cost>) -> usize {
         let improved = |(case, cost): &(&String, &Cost)| {
             self.cost(case).is_some_and(|before| before.exceeds(**cost))

@@ -18,12 +18,12 @@ use crate::finding::{Finding, Report};
 use crate::repository::{Repository, RepositoryError};
 use baseline::{Baseline, Cost};
 
-/// Where the costs are recorded.
+/// The file that records the baseline cost of each benchmark case.
 const BASELINE: &str = "benches/instructions.toml";
-/// How a change is recorded.
+/// The command that updates the baseline, for use in error messages.
 const RECORD: &str = "cargo xtask instructions --record \"why\"";
 
-/// Why the costs cannot be counted.
+/// Why instructions and allocations cannot be counted.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InstructionsError {
     #[error("cannot run {0}: {1}")]
@@ -48,7 +48,7 @@ pub(crate) fn check(repository: &Repository) -> Result<Report, InstructionsError
     let baseline = Baseline::read(repository)?;
     if baseline.architecture != std::env::consts::ARCH {
         let summary = format!(
-            "not compared: the record is of {}, this is {}",
+            "not compared: the baseline was recorded on {}, and this machine is {}",
             baseline.architecture,
             std::env::consts::ARCH
         );
@@ -63,13 +63,13 @@ pub(crate) fn check(repository: &Repository) -> Result<Report, InstructionsError
     let fewer = baseline.improved(&costs);
     let fewer = match fewer {
         0 => String::new(),
-        fewer => format!("; {fewer} of them cost a tenth less, record that"),
+        fewer => format!("; {fewer} of them improved by over 10 %, so update the baseline"),
     };
-    let summary = format!("{} cases cost what {BASELINE} says{fewer}", costs.len());
+    let summary = format!("{} cases match {BASELINE}{fewer}", costs.len());
     Ok(Report { summary, findings })
 }
 
-/// Counts, and records every cost that changed by more than a tenth, with the reason.
+/// Measures all cases, and updates the baseline of those that changed by more than 10 %, noting the reason.
 pub(crate) fn record(repository: &Repository, reason: &str) -> Result<Report, InstructionsError> {
     if reason.trim().is_empty() {
         return Err(InstructionsError::NoReason);
@@ -157,7 +157,7 @@ fn run(mut command: Command, program: &'static str) -> Result<String, Instructio
     }
 }
 
-/// A finding about the baseline file.
+/// Creates a violation that concerns the baseline file.
 fn wrong(message: String) -> Finding {
     Finding::file(BASELINE, message)
 }

@@ -69,7 +69,7 @@ fn watch(
     }
 }
 
-/// The number that follows these words; commas between its digits do not count.
+/// Parses the number that follows `words` in `text`, ignoring commas between its digits.
 fn number_behind(text: &str, words: &str) -> Option<u64> {
     let (_, rest) = text.split_once(words)?;
     let digits: String = rest

@@ -61,7 +61,7 @@ fn is_path(repository: &Repository, name: &str) -> bool {
     plain && ours
 }
 
-/// The folders before the first placeholder.
+/// The leading folders of a path, up to its first placeholder such as `<name>` or `*`.
 fn fixed_part(name: &str) -> &str {
     let end = PLACEHOLDERS
         .iter()
@@ -82,7 +82,7 @@ fn links(line: &str) -> impl Iterator<Item = &str> {
         .filter(|target| !target.is_empty() && !target.contains(':'))
 }
 
-/// A link's target from the root of the repository; `None` when it leaves the repository.
+/// Resolves a link's target to a path relative to the repository root; `None` if it points outside the repository.
 fn resolve(document: &str, target: &str) -> Option<String> {
     let mut parts: Vec<&str> = document.split('/').collect();
     parts.pop();

@@ -37,7 +37,7 @@ pub(crate) fn run(repository: &Repository) -> Result<Report, RepositoryError> {
         }
     }
     Ok(Report {
-        summary: format!("{looked_at} files are in order"),
+        summary: format!("{looked_at} files passed the style checks"),
         findings,
     })
 }

@@ -2,12 +2,12 @@
 
 use crate::finding::Finding;
 
-/// Lines of code (neither blank nor comment) before the tests of a file.
+/// Maximum lines of code (neither blank nor comment) in a file, not counting its test module.
 const MAX_CODE_LINES: usize = 400;
-/// Lines of code in a file of tests, and in a file together with its tests.
+/// Maximum lines of code in a test file, or in a source file including its test module.
 const MAX_TEST_LINES: usize = 800;
 
-/// Names that say nothing about what is inside.
+/// File and module names that are forbidden because they do not describe their content.
 const EMPTY_NAMES: [&str; 12] = [
     "base", "common", "core", "helper", "helpers", "manager", "misc", "shared", "types", "util",
     "utils", "stuff",

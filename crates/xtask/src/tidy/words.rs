@@ -2,7 +2,7 @@
 
 use crate::finding::Finding;
 
-// Put together from halves, so that this file passes its own check.
+// The forbidden words are split with `concat!`, so that this file passes its own check.
 const LATER: [&str; 3] = [
     concat!("TO", "DO"),
     concat!("FIX", "ME"),
@@ -19,7 +19,7 @@ const WORKPLACE: [&str; 5] = [
 /// Third-party files, which are not checked.
 const FOREIGN: [&str; 2] = ["Cargo.lock", "LICENSE"];
 
-/// Checks every line of a text.
+/// Reports the forbidden words in a file's text.
 pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
     if FOREIGN.contains(&path) {
         return Vec::new();
@@ -35,7 +35,7 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
         }
         for word in WORKPLACE.into_iter().filter(|word| begins(line, word)) {
             let message =
-                format!("{word:?} speaks of the workplace; a reader elsewhere has no use for it");
+                format!("{word:?} refers to the development environment, which readers cannot see; remove it");
             findings.push(Finding::line(path, index, message));
         }
     }
