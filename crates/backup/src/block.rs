@@ -18,9 +18,9 @@ use flate2::write::DeflateEncoder;
 
 use crate::error::BackupError;
 
-/// The format of a backup without uploads, which every release reads.
+/// The format version of a backup without uploads, which every release can read.
 pub(crate) const FORMAT_WITHOUT_FILES: u32 = 1;
-/// The newest format. It adds records for uploaded files.
+/// The newest format version, which adds records for uploaded files.
 pub(crate) const FORMAT: u32 = 2;
 /// Text of the first line, before the format version.
 const MAGIC_PREFIX: &str = "rookery backup ";
@@ -63,7 +63,7 @@ fn checksum(chain: u32, length: u32, compressed: &[u8]) -> u32 {
 // === impl BlockWriter ===
 
 impl<W: Write> BlockWriter<W> {
-    /// Begins a backup.
+    /// Writes the first line of a backup, which names the format version.
     pub(crate) fn begin(mut into: W, format: u32) -> io::Result<Self> {
         let line = format!("{MAGIC_PREFIX}{format}\n");
         into.write_all(line.as_bytes())?;
@@ -87,7 +87,7 @@ impl<W: Write> BlockWriter<W> {
         Ok(())
     }
 
-    /// Ends the backup.
+    /// Writes the last block, flushes the output and returns it.
     pub(crate) fn end(mut self) -> io::Result<W> {
         self.write()?;
         self.into.flush()?;
@@ -115,7 +115,7 @@ impl<W: Write> BlockWriter<W> {
 // === impl BlockReader ===
 
 impl<R: Read> BlockReader<R> {
-    /// Reads the first line.
+    /// Reads the first line of a backup, and checks its format version.
     pub(crate) fn begin(mut from: R) -> Result<Self, BackupError> {
         let mut line = Vec::new();
         while !line.ends_with(b"\n") {
@@ -177,7 +177,7 @@ impl<R: Read> BlockReader<R> {
         match read_up_to(&mut self.from, &mut header).map_err(BackupError::Read)? {
             0 => return Ok(false),
             HEADER => {}
-            _ => return Err(self.damaged("it ends too early")),
+            _ => return Err(self.damaged("the file ends too early")),
         }
         let mut header = &header[..];
         let (length, stated) = (header.get_u32(), header.get_u32());
@@ -188,7 +188,7 @@ impl<R: Read> BlockReader<R> {
             .read_to_end(&mut compressed);
         let read = read.map_err(BackupError::Read)?;
         if u32::try_from(read) != Ok(length) {
-            return Err(self.damaged("it ends too early"));
+            return Err(self.damaged("the file ends too early"));
         }
         self.chain = checksum(self.chain, length, &compressed);
         if self.chain != stated {

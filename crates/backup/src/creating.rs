@@ -15,17 +15,17 @@ use crate::summary::{Host, Summary};
 
 /// Number of accounts listed per page.
 const ACCOUNTS_PER_PAGE: usize = 512;
-/// Attempts to read an account whose password keeps changing.
+/// Maximum attempts to read an account consistently. An attempt fails if the password changes during it.
 const MAX_ATTEMPTS: usize = 8;
 
-/// Where a backup is read from.
+/// The stores from which a backup is created.
 #[derive(Clone, Copy)]
 pub struct Source<'a> {
-    /// The accounts.
+    /// Exports the accounts and their records.
     pub accounts: &'a dyn ExportAccounts,
-    /// Their logs.
+    /// Exports the accounts' message logs.
     pub logs: &'a dyn ExportLogs,
-    /// Their uploads, if the backup is to include them.
+    /// Exports the accounts' uploaded files; `None` to leave uploads out of the backup.
     pub files: Option<&'a dyn CopyFiles>,
 }
 
@@ -96,8 +96,8 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
 
     /// Writes an account, unless it has been deleted.
     ///
-    /// Reads the account before and after its log and files. An unchanged password shows that it was not deleted and
-    /// recreated in between; a new owner must not get these messages.
+    /// Reads the account before and after its messages and files. An unchanged password salt shows that the account
+    /// was not deleted and recreated in between; a new owner of the name must not get the old messages.
     async fn account(&mut self, account: &BareJid) -> Result<(), BackupError> {
         for _ in 0..MAX_ATTEMPTS {
             let Some(before) = self.from.accounts.account(account).await? else {
@@ -160,7 +160,8 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
         Ok(())
     }
 
-    /// Writes an account's log up to its current end. Without that bound, a busy log might never finish.
+    /// Writes an account's message log up to its current end. Without that bound, the backup of a busy account might
+    /// never finish.
     async fn log(&mut self, account: &BareJid) -> Result<Option<RowId>, BackupError> {
         let logs = self.from.logs;
         let end = logs.log_end(account).await?;
@@ -194,7 +195,7 @@ impl<W: Write, P: FnMut(&Summary)> BackupWriter<'_, W, P> {
     }
 }
 
-/// Tells an account from a later one with the same name.
+/// The account's password salt, which distinguishes it from a later account with the same name.
 fn salt(copy: &AccountCopy) -> Option<&[u8]> {
     copy.entity.credentials().map(Credentials::salt)
 }

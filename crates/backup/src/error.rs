@@ -15,9 +15,9 @@ pub enum BackupError {
         "the backup has format {found}, and this rookery reads formats up to {known}: use the newer rookery that made it"
     )]
     Newer {
-        /// Its format.
+        /// The format version of the backup.
         found: u32,
-        /// The newest format known here.
+        /// The newest format version that this release can read.
         known: u32,
     },
     /// The backup is corrupt or truncated.
@@ -25,7 +25,7 @@ pub enum BackupError {
     Damaged {
         /// Byte offset of the damaged block.
         at: u64,
-        /// What is wrong.
+        /// A description of the damage.
         what: String,
     },
     /// Reading the input failed.

@@ -6,8 +6,8 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// A new file that only its owner can read. It is written with the suffix `.part`, and deleted on drop unless it is
-/// kept.
+/// A file that appears atomically and that only its owner can read. It is written with the suffix `.part`, and deleted
+/// on drop unless it was committed.
 #[derive(Debug)]
 pub struct NewFile {
     path: PathBuf,
@@ -19,7 +19,7 @@ pub struct NewFile {
 // === impl NewFile ===
 
 impl NewFile {
-    /// Starts a file that will replace `path` when it is kept.
+    /// Creates the temporary file, which replaces `path` when it is committed.
     ///
     /// # Errors
     /// The temporary file cannot be created.

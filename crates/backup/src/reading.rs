@@ -19,9 +19,9 @@ pub struct Backup<R> {
     from: BlockReader<R>,
     heading: Heading,
     summary: Summary,
-    /// The account whose rows are being read, and the last of them.
+    /// The account whose messages are being read, and the id of the last message read.
     reading: Option<(BareJid, Option<RowId>)>,
-    /// The bytes of the current file that are still to come.
+    /// Number of bytes of the current uploaded file that are still to be read.
     remaining: u64,
 }
 
@@ -67,7 +67,7 @@ impl<R: Read> Backup<R> {
         Ok(self.summary)
     }
 
-    /// The running totals.
+    /// The totals of the records read so far.
     pub(crate) fn summary(&self) -> &Summary {
         &self.summary
     }
@@ -91,7 +91,7 @@ impl<R: Read> Backup<R> {
     pub(crate) fn next(&mut self) -> Result<Option<BackupRecord>, BackupError> {
         while self.chunk()?.is_some() {}
         let Some(piece) = read(&mut self.from)? else {
-            return Err(self.from.damaged("it ends too early"));
+            return Err(self.from.damaged("the file ends too early"));
         };
         match &piece {
             BackupRecord::Heading(_) => return Err(self.from.damaged("it has a second header")),
@@ -134,7 +134,7 @@ impl<R: Read> Backup<R> {
         Ok(Some(piece))
     }
 
-    /// Checks that rows are in order and that an account's rows are contiguous.
+    /// Checks that stored messages are in order, and that each account's messages are contiguous in the backup.
     fn rows(&mut self, account: &BareJid, rows: &[RowCopy]) -> Result<(), BackupError> {
         let mut last = match self.reading.take() {
             Some((reading, last)) if reading == *account => last,
@@ -151,7 +151,7 @@ impl<R: Read> Backup<R> {
         Ok(())
     }
 
-    /// Finishes an account, and checks that the preceding rows belonged to it.
+    /// Finishes an account, and checks that the preceding messages and files belonged to it.
     fn close(&mut self, account: &BareJid) -> Result<(), BackupError> {
         let reading = self.reading.take();
         if reading.is_some_and(|(reading, _)| reading != *account) {

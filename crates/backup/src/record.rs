@@ -12,12 +12,12 @@ use rookery_storage::{Datum, Entity, Roster, RosterItem, Tombstone};
 
 use crate::summary::{Host, Summary};
 
-/// The first record of a backup.
+/// The first record of a backup: its creation time, the Rookery version and the server's secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heading {
     /// Start time of the backup, in milliseconds since the Unix epoch.
     pub made: u64,
-    /// The Rookery version that created it.
+    /// The Rookery version that created the backup.
     pub version: String,
     /// The server's secret, without which clients' login tokens are invalid.
     pub secret: Vec<u8>,
@@ -26,13 +26,13 @@ pub struct Heading {
 /// A record of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum BackupRecord {
-    /// The first record.
+    /// The header, which is the first record of a backup.
     Heading(Heading),
-    /// Log rows, in order, of an account whose record follows later.
+    /// Message log entries, in order, of an account whose own record follows later.
     Rows {
         account: BareJid,
         rows: Vec<RowCopy>,
-        /// Number of rows in this range that were unreadable.
+        /// Number of log entries in this range that could not be read from the store.
         missing: u64,
     },
     /// An uploaded file of an account whose record follows later. Chunks with `size` bytes in total follow.
@@ -41,11 +41,11 @@ pub(crate) enum BackupRecord {
         name: String,
         size: u64,
     },
-    /// The next bytes of the file.
+    /// The next bytes of the current uploaded file.
     Chunk(Bytes),
-    /// An account, and the last row id that its log assigned.
+    /// An account, and the last id that its message log assigned.
     Account(Box<AccountCopy>, Option<RowId>),
-    /// Cancels the preceding rows and files of this account: it was deleted or changed while they were read.
+    /// Cancels the preceding messages and files of this account, which was deleted or changed while they were read.
     Void(BareJid),
     /// The last record, with the totals.
     End(Summary),
@@ -131,7 +131,7 @@ struct RowMessage {
     payload: Bytes,
 }
 
-/// Credentials and the items of the roster are records of their own, as in a store.
+/// The protobuf form of an account. Its credentials and roster items are nested records, encoded as in a store.
 #[derive(Clone, PartialEq, Message)]
 struct AccountMessage {
     #[prost(string, tag = "1")]
@@ -212,7 +212,7 @@ fn bare(text: &str) -> Result<BareJid, RecordError> {
     BareJid::parse(text).map_err(|_| RecordError::Field("an address is not a valid JID"))
 }
 
-/// Reads a record within a record.
+/// Decodes a nested record, such as a roster item inside an account.
 fn inner<R: Record>(record: &[u8]) -> Result<R, RecordError> {
     R::from_record(record).map_err(|_| RecordError::Field(R::NAME))
 }
@@ -370,7 +370,7 @@ impl AccountMessage {
         let entity = Entity::from_record(&account, &self.credentials);
         let copy = AccountCopy {
             account,
-            entity: entity.map_err(|_| RecordError::Field("its credentials cannot be read"))?,
+            entity: entity.map_err(|_| RecordError::Field("the account's credentials cannot be read"))?,
             roster: Roster {
                 version: self.roster_version,
                 floor: self.roster_floor,

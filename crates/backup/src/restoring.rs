@@ -19,11 +19,11 @@ use crate::summary::Summary;
 pub struct Target<'a> {
     /// Used to check which accounts exist.
     pub accounts: &'a dyn AccountStore,
-    /// Used to find and erase leftover logs.
+    /// Used to find and erase message logs left by earlier accounts of the same name.
     pub logs: &'a dyn MessageLog,
     /// Imports accounts.
     pub put_accounts: &'a dyn ImportAccounts,
-    /// Imports logs.
+    /// Imports the accounts' message logs.
     pub put_logs: &'a dyn ImportLogs,
     /// Imports uploads. If `None`, they are skipped and counted.
     pub files: Option<&'a dyn CopyFiles>,
@@ -32,7 +32,7 @@ pub struct Target<'a> {
 /// Which accounts of a backup to restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestoreScope {
-    /// Everything.
+    /// All accounts in the backup.
     All,
     /// The accounts of a host.
     Host(String),
@@ -62,7 +62,7 @@ struct AccountInProgress {
     /// The names of the uploads that were stored.
     files: Vec<String>,
     skipped_files: u64,
-    /// Whether it is skipped because it exists or is not selected.
+    /// Whether the account is skipped, because it already exists or is not selected.
     is_skipped: bool,
 }
 
@@ -178,7 +178,7 @@ impl Restorer<'_> {
         Ok(())
     }
 
-    /// Removes what was restored for an account that the backup then declares void.
+    /// Removes the messages and files restored for an account, when a later record of the backup cancels them.
     async fn discard(&mut self, account: &BareJid) -> Result<(), StoreError> {
         let current = self.begin(account).await?;
         if current.is_skipped {
@@ -192,8 +192,8 @@ impl Restorer<'_> {
         self.into.logs.erase(account).await
     }
 
-    /// Returns the state of the account in progress, or starts a new one. Erases any log left by an earlier account
-    /// of that name.
+    /// Returns the restore progress of an account, starting it if needed. Erases any message log left by an earlier
+    /// account of that name.
     async fn begin(&mut self, account: &BareJid) -> Result<AccountInProgress, StoreError> {
         if let Some(current) = self
             .current

@@ -9,25 +9,25 @@ use rookery_stanza::BareJid;
 pub struct Summary {
     /// Start time of the backup, in milliseconds since the Unix epoch.
     pub made: u64,
-    /// The version of rookery that made it.
+    /// The Rookery version that created the backup.
     pub version: String,
     /// Totals by host name.
     pub hosts: BTreeMap<String, Host>,
-    /// Messages that could not be read in the store, and are missing.
+    /// Number of messages that could not be read from the store, and are missing from the backup.
     pub missing: u64,
     /// Messages and files of the account that is being read.
     pub(crate) pending: Host,
     pub(crate) pending_missing: u64,
 }
 
-/// Totals of one host.
+/// The numbers of accounts, messages and files that a backup contains for one host.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Host {
-    /// Accounts.
+    /// Number of accounts.
     pub accounts: u64,
-    /// Messages in the accounts' logs. A message in several logs counts once for each.
+    /// Number of stored messages. A message that is stored for several accounts counts once for each.
     pub messages: u64,
-    /// Uploaded files.
+    /// Number of uploaded files.
     pub files: u64,
 }
 
@@ -44,13 +44,13 @@ impl Summary {
         self.hosts.values().fold(self.pending, add)
     }
 
-    /// Counts rows of an account whose record is still to come.
+    /// Counts stored messages of an account whose own record is still to come.
     pub(crate) fn rows(&mut self, rows: usize, missing: u64) {
         self.pending.messages += rows as u64;
         self.pending_missing += missing;
     }
 
-    /// Counts an account, together with its pending rows and files.
+    /// Counts an account, together with the messages and files that preceded its record.
     pub(crate) fn account(&mut self, account: &BareJid) {
         let host = self.hosts.entry(account.domain().to_owned()).or_default();
         host.accounts += 1;
@@ -60,7 +60,7 @@ impl Summary {
         self.void();
     }
 
-    /// Discards the pending counts.
+    /// Discards the message and file counts of the account in progress.
     pub(crate) fn void(&mut self) {
         self.pending = Host::default();
         self.pending_missing = 0;
