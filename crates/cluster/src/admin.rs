@@ -18,22 +18,22 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout of a leadership transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(6);
 
-/// How often a node checks whether it was declared dead, and how many consecutive checks must confirm it.
+/// Interval between this node's checks of whether the cluster has declared it dead.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUIRED_CONFIRMATIONS: u32 = 3;
 
 /// Replication progress and readiness, as a node reports them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeProgress {
-    /// The last entry of its log.
+    /// Index of the last entry in the node's Raft log.
     pub last: u64,
-    /// The last entry that it has applied.
+    /// Index of the last Raft log entry that the node has applied.
     pub applied: u64,
-    /// Sessions that it has yet to move to other nodes for rebalancing.
+    /// Number of sessions that the node has yet to move to other nodes for rebalancing.
     pub leaving: u64,
-    /// The readiness gates that keep it from serving.
+    /// Names of the readiness conditions that the node does not meet yet.
     pub closed_gates: Vec<String>,
-    /// Whether it was told to stop.
+    /// Whether the node was told to stop.
     pub stopping: bool,
 }
 
@@ -55,9 +55,9 @@ impl Node {
         self.member.is_led()
     }
 
-    /// Returns when this run was declared dead while the node is still a member. The node then needs a restart.
+    /// Returns when this node process was declared dead while the node is still a member. It then needs a restart.
     pub async fn given_up(&self) {
-        // A node that is being removed loses its run just before its membership.
+        // A node that is being removed is declared dead just before it loses its membership, so check several times.
         let mut looks = 0;
         while looks < REQUIRED_CONFIRMATIONS {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -67,12 +67,12 @@ impl Node {
         }
     }
 
-    /// Records the readiness gates that keep this node from serving. The other nodes see them in its status.
+    /// Records the readiness conditions that this node does not meet yet. Other nodes see them in its status.
     pub fn report_closed_gates(&self, gates: Vec<String>) {
         self.member.readiness.lock().closed_gates = gates;
     }
 
-    /// Records that this node was told to stop, so that no votes are moved to it during its grace period.
+    /// Records that this node was told to stop, so that it is not promoted to voter during its grace period.
     pub fn report_stopping(&self) {
         self.member.readiness.lock().is_stopping = true;
     }

@@ -20,7 +20,7 @@ use crate::peers::Peers;
 use crate::reform;
 use crate::retry::Retry;
 
-/// Key of the store claim that holds the cluster id.
+/// Key in the shared store whose value is the id of the cluster that owns the store.
 pub(crate) const CLAIM: &str = "cluster";
 
 /// Timeout for reading a cluster claim from the store.
@@ -97,8 +97,8 @@ pub(crate) async fn identify(
         Some(identity) => identity,
         None => begin(settings, others).await?,
     };
-    // Persist before requesting admission: a retry after a crash then sends the same number and gets the same member
-    // id.
+    // Save the identity before requesting admission: a retry after a crash then sends the same admission number, and
+    // gets the same member id.
     identity.write(&settings.directory)?;
     let store = claim(settings, &identity).await?;
     if store != identity.cluster {
@@ -262,7 +262,7 @@ async fn admit(
     }
 }
 
-/// Why a node was not admitted, and what an operator can do.
+/// Builds the message that tells an operator why this node was not admitted, and what to do.
 fn not_admitted(heard: &PeerStatuses, cluster: &str, why: &str) -> String {
     if heard.leader(cluster).is_some() {
         return format!("the leader has not admitted this node ({why})");

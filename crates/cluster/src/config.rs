@@ -53,13 +53,13 @@ pub enum Bootstrap {
     Never,
 }
 
-/// An invalid setting.
+/// An invalid `[cluster]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {what}")]
 pub struct ConfigError {
-    /// The key.
+    /// Name of the invalid setting within `[cluster]`.
     pub key: &'static str,
-    /// What is wrong, and what to do.
+    /// The problem with the setting, and how to fix it.
     pub what: String,
 }
 
@@ -69,7 +69,7 @@ impl Config {
     /// Checks the constraints that the types do not express.
     ///
     /// # Errors
-    /// The first value that is wrong.
+    /// Returns the first invalid setting.
     pub fn validate(&self) -> Result<(), ConfigError> {
         let wrong = |key, what: String| Err(ConfigError { key, what });
         let named = self.advertise.iter().map(|at| ("advertise", at));

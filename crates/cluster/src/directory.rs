@@ -23,7 +23,7 @@ use crate::error::ClusterError;
 /// Timeout of one status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long DNS is waited for when the store has named other nodes already.
+/// Shorter DNS timeout, used when the store's announcements have already revealed other nodes.
 const SHORT_LOOKUP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Discovers other nodes and queries their status.
@@ -107,7 +107,7 @@ impl Directory {
     /// Checks that no running node has announced this node's advertised address.
     ///
     /// # Errors
-    /// When one answers there.
+    /// When a running node responds at a socket address announced for this node's advertised address.
     pub(crate) async fn check_address_is_free(&self) -> Result<(), ClusterError> {
         let announced = self.resolver.announcements.of(&self.own).await;
         match self
@@ -122,7 +122,7 @@ impl Directory {
         }
     }
 
-    /// Where a node of this cluster runs, among all that the store announces, whatever their peers are.
+    /// Finds a running node of `cluster` among all nodes announced in the store, whatever their `cluster.peers` are.
     pub(crate) async fn running_node_of(&self, cluster: &str) -> Option<SocketAddr> {
         let mut announced = self.resolver.announcements.all().await;
         announced.remove(&self.own);
@@ -131,7 +131,7 @@ impl Directory {
             .await
     }
 
-    /// The first of these sockets with a wanted node. A node with another certificate authority cannot be asked, and counts too.
+    /// Returns the first socket whose node satisfies `is_wanted`, or fails the TLS handshake and so cannot be checked.
     async fn find_running(
         &self,
         sockets: Vec<SocketAddr>,
@@ -179,8 +179,8 @@ impl Directory {
 // === impl PeerStatuses ===
 
 impl PeerStatuses {
-    /// Adds the nodes that only the store names. They do not override `cluster.peers`: peers of another cluster are a
-    /// configuration error that must be reported.
+    /// Adds the replies of nodes known only from announcements in the store. They do not override `cluster.peers`:
+    /// configured peers of another cluster are a configuration error that must be reported.
     ///
     /// An announcement may be stale, so a certificate mismatch at its address is not an error.
     fn add_announced(&mut self, announced: Self) {
@@ -217,6 +217,8 @@ impl PeerStatuses {
         }));
     }
 
+    /// Checks that all peers that replied use this node's protocol version.
+    ///
     /// # Errors
     /// When a peer uses another protocol version.
     pub(crate) fn check_versions(&self) -> Result<(), ClusterError> {
@@ -274,6 +276,8 @@ impl PeerStatuses {
         text
     }
 
+    /// Checks that no peer failed the TLS handshake. Called when no peer replied, so there is no cluster id to return.
+    ///
     /// # Errors
     /// When a peer failed the TLS handshake.
     fn check_tls_failures(&self) -> Result<Option<&str>, ClusterError> {

@@ -13,7 +13,7 @@ pub enum ClusterError {
     /// The node's directory is unreadable or inconsistent.
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    /// Its log or its snapshot cannot be read or written.
+    /// The node's Raft log or snapshot cannot be read or written.
     #[error("{0}")]
     Disk(String),
     /// The peers belong to different clusters.
@@ -34,19 +34,19 @@ pub enum ClusterError {
         /// The directory that holds this node's identity.
         directory: String,
     },
-    /// A node of the cluster has another version.
+    /// Another node of the cluster uses a different protocol version.
     #[error(
         "the node at {address} speaks version {theirs} of the protocol between nodes, and this one version {}: stop all nodes of \
          the earlier version before you start one of the later",
         rookery_wire::VERSION
     )]
     OtherVersion {
-        /// That node's address.
+        /// The other node's address.
         address: String,
-        /// Its version.
+        /// The other node's protocol version.
         theirs: u32,
     },
-    /// The store is that of another cluster.
+    /// The shared store belongs to a different cluster than the peers.
     #[error(
         "the store belongs to cluster {store}, but the nodes in cluster.peers belong to {theirs}: all nodes of a \
          cluster must use the same store"
@@ -57,7 +57,7 @@ pub enum ClusterError {
         /// The peers' cluster id.
         theirs: String,
     },
-    /// The store knows no cluster, and this node has one.
+    /// The store holds no cluster id, although this node belongs to a cluster.
     #[error(
         "the store belongs to no cluster, but this node belongs to {cluster}: all nodes of a cluster must use the \
          same store; if the store's data is permanently lost, set cluster.replaces = {cluster:?} for one start"
@@ -85,15 +85,15 @@ pub enum ClusterError {
     AddressInUse {
         /// The advertised address.
         address: String,
-        /// Where the other node answers.
+        /// The socket address at which the other node responded.
         socket: SocketAddr,
     },
-    /// A quorum has registered the node, and it still cannot serve.
+    /// A quorum has registered the node, but the node was not able to serve within the join timeout.
     #[error(
         "timed out {0}; check cluster.advertise, and that all nodes reach each other in both directions on the port of cluster.listen"
     )]
     JoinTimeout(String),
-    /// The cluster refuses it.
+    /// The cluster refused to admit, register or remove the node.
     #[error("the cluster refuses this node: {0}")]
     Refused(CommandRefusal),
     /// The last node cannot leave.
@@ -102,7 +102,7 @@ pub enum ClusterError {
     /// Raft has stopped on this node.
     #[error("the Raft log has stopped: {0}")]
     Stopped(String),
-    /// A proposal failed.
+    /// A command could not be committed to the Raft log.
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }

@@ -21,15 +21,15 @@ pub struct Secret(pub [u8; 32]);
 /// This node's cluster and member id, as stored on disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Identity {
-    /// The cluster that it belongs to.
+    /// Id of the cluster that this node belongs to.
     pub(crate) cluster: String,
-    /// The random number that makes its admission request idempotent.
+    /// The random number that makes this node's admission request idempotent.
     pub(crate) admission: u64,
-    /// Its member id; 0 until it is admitted.
+    /// This node's member id; 0 until the node is admitted.
     pub(crate) member: u64,
-    /// Whether it has founded the cluster, or wants to.
+    /// Whether this node founded the cluster, or is trying to.
     pub(crate) founder: bool,
-    /// Whether it has left the cluster, which invalidates this identity.
+    /// Whether this node has left the cluster, which invalidates this identity.
     #[serde(default)]
     pub(crate) left: bool,
     /// The cluster secret; the node's own secret until it is admitted.
@@ -42,7 +42,7 @@ pub enum IdentityError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The file.
+        /// Path of the file or directory that could not be accessed.
         path: String,
         /// The I/O error.
         source: io::Error,
@@ -50,23 +50,23 @@ pub enum IdentityError {
     /// The identity file cannot be parsed.
     #[error("{path}: {reason}")]
     Unreadable {
-        /// The file.
+        /// Path of the identity file.
         path: String,
         /// The parser's message.
         reason: String,
     },
-    /// The directory has a log but no identity.
+    /// The directory has a Raft log but no identity file.
     #[error(
         "{0} has a Raft log but no {FILE}: restore that file, or remove the directory to join as a new member"
     )]
     LogWithoutIdentity(String),
-    /// The directory has an identity but no log.
+    /// The directory has an identity file but no Raft log.
     #[error(
         "{path} belongs to member {member}, but its Raft log is missing: remove the directory to join as a new \
          member, then remove member {member} from the cluster"
     )]
     IdentityWithoutLog {
-        /// The directory.
+        /// Path of the node's cluster directory.
         path: String,
         /// The member id in the identity.
         member: u64,
@@ -81,7 +81,7 @@ impl Identity {
         format!("{now:013x}-{random:08x}")
     }
 
-    /// The caller metadata of this node before its run is registered.
+    /// The RPC metadata that identifies this node before its process is registered with the cluster.
     pub(crate) fn caller(&self, address: &str) -> Caller {
         Caller {
             cluster: self.cluster.clone(),
@@ -91,8 +91,10 @@ impl Identity {
         }
     }
 
-    /// The base of this cluster's home epochs: its founding time in microseconds. This exceeds any epoch that an
-    /// earlier cluster left in the store, since no log grows by one entry per microsecond.
+    /// The base of this cluster's epochs (the fencing tokens of homes): its founding time in microseconds.
+    ///
+    /// This exceeds any epoch that an earlier cluster left in the store, since an epoch is the base plus a Raft log
+    /// index, and no Raft log grows by one entry per microsecond.
     pub(crate) fn first_epoch(&self) -> u64 {
         let founded = self.cluster.split_once('-').map(|(founded, _)| founded);
         let founded = founded.and_then(|founded| u64::from_str_radix(founded, 16).ok());

@@ -37,7 +37,7 @@ impl LastContact {
             .map_or(Duration::ZERO, Instant::elapsed)
     }
 
-    /// Clears the followers, as this node is not the leader.
+    /// Clears the followers' reply times. Called while this node is not the leader.
     pub(crate) fn nobody_follows(&self) {
         self.followers.lock().clear();
     }

@@ -102,7 +102,7 @@ impl Member {
             request.set_timeout(RPC_TIMEOUT);
             Some(async move { client.append(request).await })
         });
-        // A voter that misses the announcement votes no, which is no worse than its absence.
+        // A voter that misses the new term votes against the successor, which is no worse than being unreachable.
         futures_util::future::join_all(told).await;
         let own = AppendEntriesRequest {
             vote: next,

@@ -40,7 +40,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Milliseconds without contact after which a leader no longer counts. An election takes about as long.
+/// Milliseconds without contact after which the leader is considered lost. An election takes about as long.
 const LEADER_TIMEOUT_MS: u64 = 3_000;
 
 /// Maximum number of proposals inside openraft on the leader. It syncs them one by one and sends no heartbeat
@@ -71,13 +71,13 @@ pub(crate) struct Readiness {
     pub(crate) is_stopping: bool,
 }
 
-/// Why a command did not get into the log, or is not known to have.
+/// Why a command was not committed to the Raft log, or is not known to have been.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// No leader was reachable in time. The command may still have been committed; proposing it again is safe.
     #[error("the cluster has no reachable leader")]
     NoLeader,
-    /// The log has stopped on this node.
+    /// Raft has stopped on this node.
     #[error("the Raft log has stopped: {0}")]
     Stopped(String),
     /// The leader's reply cannot be decoded.
@@ -90,7 +90,7 @@ pub enum ProposeError {
 pub(crate) enum AppendError {
     /// This node is not the leader.
     Elsewhere,
-    /// The log has stopped.
+    /// Raft has stopped on this node.
     Stopped(String),
 }
 
@@ -290,7 +290,7 @@ impl Member {
         }
     }
 
-    /// Waits until the table of this node has the entry.
+    /// Waits until this node has applied the Raft log entry at `index`.
     pub(crate) async fn applied(&self, index: u64) -> Result<(), ProposeError> {
         let mut metrics = self.raft.data_metrics();
         let waited = metrics.wait_for(|now| now.last_applied.is_some_and(|id| id.index >= index));
@@ -315,7 +315,7 @@ impl TableView for Member {
     fn reaches(&self, index: u64) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             if self.table.applied() < index && self.applied(index).await.is_err() {
-                // It never will: the node is being stopped.
+                // The entry will never be applied, because the node is being stopped.
                 std::future::pending::<()>().await;
             }
         })

@@ -20,7 +20,7 @@ label! {
         Candidate = "candidate",
         /// Non-voting member.
         Learner = "learner",
-        /// Its log has stopped.
+        /// Raft has stopped on this node.
         Stopped = "stopped",
     }
 }
@@ -42,9 +42,9 @@ label! {
 label! {
     /// The role of a member.
     pub(crate) enum MemberRole("role") {
-        /// It votes.
+        /// The member votes in Raft elections.
         Voter = "voter",
-        /// It replicates without voting.
+        /// The member replicates the Raft log without voting.
         Learner = "learner",
     }
 }
@@ -68,9 +68,9 @@ label! {
 label! {
     /// The result of a membership change.
     pub(crate) enum ChangeResult("result") {
-        /// It succeeded.
+        /// The membership change was committed.
         Ok = "ok",
-        /// It failed.
+        /// The membership change failed or timed out.
         Error = "error",
     }
 }
@@ -78,11 +78,11 @@ label! {
 label! {
     /// The result of a proposal.
     pub(crate) enum ProposalResult("result") {
-        /// It is in the log.
+        /// The command was committed to the Raft log.
         Ok = "ok",
         /// No leader was reachable in time.
         NoLeader = "no_leader",
-        /// It failed otherwise.
+        /// The proposal failed for another reason.
         Error = "error",
     }
 }
@@ -90,11 +90,11 @@ label! {
 label! {
     /// A snapshot operation.
     pub(crate) enum Snapshot("operation") {
-        /// Writing one.
+        /// Writing a snapshot to disk.
         Build = "build",
-        /// Sending one to a node that needs purged entries.
+        /// Sending a snapshot to a node that needs purged log entries.
         Send = "send",
-        /// Installing one from the leader.
+        /// Installing a snapshot received from the leader.
         Install = "install",
     }
 }
@@ -104,7 +104,7 @@ label! {
     pub(crate) enum EntryKind("kind") {
         /// Accounts with sessions.
         Account = "account",
-        /// Nodes.
+        /// Members of the cluster.
         Node = "node",
     }
 }
@@ -112,11 +112,11 @@ label! {
 label! {
     /// A peer's state, as this node sees it.
     pub(crate) enum PeerState("state") {
-        /// It answers.
+        /// The peer responds to status requests.
         Up = "up",
-        /// It answers, and is about to leave.
+        /// The peer responds, and is about to stop.
         Draining = "draining",
-        /// It does not answer, or was declared dead.
+        /// The peer does not respond, or was declared dead.
         Down = "down",
     }
 }

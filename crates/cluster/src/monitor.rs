@@ -21,13 +21,13 @@ use crate::raft::{Address, RaftMetrics};
 /// Interval between samples of the Raft state.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Peers are polled at every such number of samples, and whenever the members change.
+/// Number of Raft samples between two status polls of the peers. A change of the members also triggers a poll.
 const SAMPLES_PER_PEER_POLL: u32 = 5;
 
 /// The other members that answer, and whether each is ready.
 type ReachablePeers = BTreeMap<u64, bool>;
 
-/// Samples until Raft stops.
+/// Periodically updates the cluster metrics and logs leader and peer changes, until Raft stops.
 pub(crate) async fn run(member: Arc<Member>, metrics: Metrics, directory: PathBuf) {
     let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -102,7 +102,7 @@ fn is_ready(status: &StatusResponse) -> bool {
     status.closed_gates.is_empty() && !status.stopping
 }
 
-/// The members that serve clients: the table says so, they answer, and they are ready.
+/// The members that serve clients: they are marked as serving in the routing table, respond, and are ready.
 fn serving(member: &Member, others: &ReachablePeers) -> Vec<u64> {
     let serves = |id: &u64| {
         if *id == member.identity.member {

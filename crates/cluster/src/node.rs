@@ -46,9 +46,9 @@ pub(crate) const VERSIONS: VersionRange = VersionRange { min: 1, max: 1 };
 /// Everything that a node needs to join a cluster.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Directory of its identity, log and snapshots. Not shared with other nodes.
+    /// Directory of this node's identity file, Raft log and snapshots. Not shared with other nodes.
     pub directory: PathBuf,
-    /// Its advertised address, as `host:port`.
+    /// This node's advertised address, as `host:port`.
     pub address: String,
     /// Seed nodes. An empty list does not mean that the node is alone.
     pub peers: Vec<String>,
@@ -72,11 +72,11 @@ pub struct Settings {
     pub heartbeat: Duration,
     /// How long a node that a quorum has registered may be unable to serve before its start fails.
     pub join_timeout: Duration,
-    /// Shows what the start is waiting for.
+    /// Where start-up reports the step that it is waiting for.
     pub wait: WaitStatus,
 }
 
-/// Announces this node's address, and returns the directory of the others.
+/// Announces this node's address in the store, and returns the directory that discovers its peers.
 async fn find_others(
     settings: &Settings,
     listener: &TcpListener,
@@ -86,7 +86,7 @@ async fn find_others(
     let resolver = Resolver::start(Arc::clone(&settings.claims), dialer, scope);
     let resolver = resolver.map_err(|_| ClusterError::ended())?;
     let others = Directory::new(&settings.peers, &settings.address, resolver.clone());
-    // A new node with the address of a member replaces that member.
+    // A new node with a member's address would replace that member, so check that the member is not running.
     if Identity::read(&settings.directory)?.is_none_or(|identity| identity.member == 0) {
         others.check_address_is_free().await?;
     }
@@ -176,12 +176,12 @@ pub struct Node {
 // === impl Node ===
 
 impl Node {
-    /// Founds, joins or rejoins a cluster, and registers a new run. Returns when the run holds a lease.
+    /// Founds, joins or rejoins a cluster, and registers this node process. Returns when the process holds a lease.
     ///
     /// The events of applied entries are sent to `applied`. While that channel is full, no entries are applied.
     ///
     /// # Errors
-    /// When the node must not or cannot join.
+    /// When the node's files or settings do not fit the cluster, or the cluster refuses it or cannot reach it.
     pub async fn start(
         settings: Settings,
         table: Arc<Table>,
@@ -244,7 +244,7 @@ impl Node {
         MemberId(self.member.identity.member)
     }
 
-    /// The id of this run.
+    /// The id under which this node process is registered in the cluster.
     pub fn run_id(&self) -> RunId {
         self.run_id
     }
@@ -269,7 +269,7 @@ impl Node {
         &self.member.table
     }
 
-    /// The member that leads, as far as this one knows.
+    /// The current Raft leader, as far as this node knows.
     pub fn leader(&self) -> Option<MemberId> {
         self.member.leader().map(|(id, _)| MemberId(id))
     }
@@ -277,7 +277,7 @@ impl Node {
     /// Commits a command, and returns once this node has applied it.
     ///
     /// # Errors
-    /// When it is not known to be in the log.
+    /// When the command is not known to have been committed.
     pub async fn propose(&self, command: &Command) -> Result<Answer, ProposeError> {
         self.member.propose(command).await
     }
@@ -293,7 +293,7 @@ impl Node {
         Ok(answer)
     }
 
-    /// Starts the queue that batches this run's changes to the table.
+    /// Starts the queue that batches this node's changes to the routing table.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -302,7 +302,7 @@ impl Node {
         Proposals::start(log, self.run_id, scope).map_err(|_| ClusterError::ended())
     }
 
-    /// The other nodes, as this run calls them.
+    /// An RPC client for the other nodes that identifies the caller as this node process.
     fn peers(&self) -> Arc<dyn PeerApi> {
         Arc::new(self.member.peers.of_run(self.run_id.0))
     }
@@ -355,7 +355,7 @@ impl Node {
     /// Takes a snapshot now, regardless of the log's size.
     ///
     /// # Errors
-    /// When the log has stopped.
+    /// When Raft has stopped on this node.
     pub async fn snapshot(&self) -> Result<(), ClusterError> {
         let raft = &self.member.raft;
         let mut metrics = raft.metrics();
@@ -371,7 +371,7 @@ impl Node {
     /// Purges the entries that the newest snapshot covers. A member that lacks them gets the snapshot.
     ///
     /// # Errors
-    /// When the log has stopped.
+    /// When Raft has stopped on this node.
     pub async fn forget_entries(&self) -> Result<(), ClusterError> {
         let raft = &self.member.raft;
         let mut metrics = raft.metrics();
@@ -389,10 +389,10 @@ impl Node {
     /// Waits until `holds` returns true. It is checked after each change of the Raft state.
     ///
     /// # Errors
-    /// When the log has stopped.
+    /// When Raft has stopped on this node.
     pub async fn until(&self, holds: impl Fn(&Self) -> bool) -> Result<(), ClusterError> {
         let mut metrics = self.member.raft.metrics();
-        // Not `wait_for`: it holds the lock of what `holds` reads.
+        // `wait_for` would call `holds` while locking the Raft metrics, which `holds` also reads.
         loop {
             metrics.mark_unchanged();
             if holds(self) {
@@ -403,7 +403,7 @@ impl Node {
         }
     }
 
-    /// Leaves the cluster permanently, which releases this run's sessions and its vote. After a restart the node is a
+    /// Leaves the cluster permanently, which releases this node's sessions and its vote. After a restart the node is a
     /// new member. The caller must still [stop](Self::stop) it.
     ///
     /// # Errors

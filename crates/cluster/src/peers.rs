@@ -43,7 +43,7 @@ const TRANSFER_TIMEOUT: Duration = Duration::from_secs(15);
 /// Timeout of a relayed HTTP request, which may long-poll for up to a minute.
 const RELAY_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Timeout of one attempt. A leader that cannot commit never replies, and another may be elected meanwhile.
+/// Timeout of one short RPC, such as a proposal. A leader that cannot commit never replies, and may be replaced.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) type Client = RaftClient<InterceptedService<Channel, TargetedCaller>>;
@@ -84,14 +84,14 @@ impl Peers {
         }
     }
 
-    /// Returns a copy that calls as the registered run `run_id`.
+    /// Returns a copy whose RPCs identify the caller as the registered node process `run_id`.
     pub(crate) fn of_run(&self, run_id: u32) -> Self {
         let mut peers = self.clone();
         peers.caller.run_id = run_id;
         peers
     }
 
-    /// Where the others reach this node.
+    /// This node's advertised address.
     pub(crate) fn own_address(&self) -> &str {
         &self.caller.address
     }
@@ -221,7 +221,7 @@ impl Peers {
 }
 
 impl PeerApi for Peers {
-    /// On a channel of its own, so that the log never waits behind peer messages.
+    /// Opens a separate connection, so that Raft traffic never waits behind peer messages.
     fn forward(
         &self,
         address: &str,

@@ -1,4 +1,4 @@
-//! Batches a run's changes to the routing table, in order.
+//! Batches this node's changes to the routing table, in order.
 //!
 //! One batch is in flight at a time, which keeps a session's changes in order. Changes that arrive meanwhile form the
 //! next batch. An idle node does not wait for a batch to fill.
@@ -27,7 +27,7 @@ pub trait ReplicatedLog: Send + Sync + fmt::Debug {
     fn propose<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Answer, ProposeError>>;
 }
 
-/// The proposal queue of one run. Cheap to clone.
+/// The queue of this node's changes to the routing table. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Proposals {
     queue: mpsc::Sender<Proposal>,
@@ -37,7 +37,7 @@ pub struct Proposals {
 #[derive(Debug)]
 struct Proposal {
     change: Change,
-    /// The waiting caller, if any.
+    /// Sends the result to the caller that waits for it; `None` for a background change.
     answer: Option<oneshot::Sender<Result<Outcome, ChangeError>>>,
     /// The caller's span, if it is traced.
     span: Option<Span>,
@@ -54,10 +54,10 @@ struct BackgroundChanges {
 /// Why a change was not made, or is not known to have been made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The run was declared dead.
+    /// The cluster refused the change, because this node process was declared dead.
     #[error("{0}")]
     Refused(CommandRefusal),
-    /// It is not known to be in the log.
+    /// The change may or may not have been committed to the Raft log.
     #[error(transparent)]
     Unknown(#[from] ProposeError),
     /// The node is being stopped.
@@ -68,7 +68,7 @@ pub enum ChangeError {
 // === impl Proposals ===
 
 impl Proposals {
-    /// Starts the task that proposes the changes of the run `by` to `log`.
+    /// Starts the task that proposes the changes of the node process `by` to the Raft log.
     ///
     /// # Errors
     /// When the node is being stopped.
@@ -83,10 +83,10 @@ impl Proposals {
         Ok(Self { queue, background })
     }
 
-    /// Makes a change, and answers when the table of this node has it.
+    /// Commits a change, and returns its outcome once this node's routing table has applied it.
     ///
     /// # Errors
-    /// When it was not made, or is not known to have been made. It may be proposed again.
+    /// When the change was not committed, or is not known to have been. It may be proposed again.
     pub async fn change(&self, change: Change) -> Result<Outcome, ChangeError> {
         let (answer, answered) = oneshot::channel();
         let span = span::child("raft.propose");
@@ -100,8 +100,8 @@ impl Proposals {
         answered.await.unwrap_or(Err(ChangeError::Stopped))
     }
 
-    /// Queues a change without waiting, and retries it until it commits or the run ends. For removals and component
-    /// connections.
+    /// Queues a change in the background, and retries it until it commits or this node is declared dead. For removals
+    /// and component connections.
     pub fn tell(&self, change: Change) {
         self.background.changes.lock().push(change);
         self.background.some.notify_one();
@@ -154,7 +154,7 @@ async fn run(
         if batch.is_empty() {
             continue;
         }
-        // The call has one `traceparent`: the traces of the others end with their own span here.
+        // An RPC carries one `traceparent`, so only the first traced change of the batch is traced on the leader.
         let span = batch.iter().find_map(|proposal| proposal.span.clone());
         let (changes, answers): (Vec<_>, Vec<_>) = batch
             .drain(..)

@@ -28,10 +28,10 @@ const LOST_MARKER_FILE: &str = "given-up";
 /// How often a node checks whether its cluster was replaced.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The cluster that the node of this directory belongs to, if it belongs to one.
+/// Returns the id of the cluster recorded in a node's directory, if there is one.
 ///
 /// # Errors
-/// When that cannot be read.
+/// When the identity file cannot be read.
 pub fn cluster_in(directory: &Path) -> Result<Option<String>, IdentityError> {
     let identity = Identity::read(directory)?;
     Ok(identity.map(|identity| identity.cluster))
@@ -40,7 +40,7 @@ pub fn cluster_in(directory: &Path) -> Result<Option<String>, IdentityError> {
 /// Marks `cluster` as lost. This takes effect at the next start of the node that owns `directory`.
 ///
 /// # Errors
-/// When it cannot be written.
+/// When the marker file cannot be written.
 pub fn give_up(directory: &Path, cluster: &str) -> Result<(), IdentityError> {
     let path = directory.join(LOST_MARKER_FILE);
     let write = || {
@@ -82,6 +82,8 @@ pub(crate) async fn until_over(claims: &dyn ClaimStore, cluster: &str) {
     }
 }
 
+/// Checks that the store does not mark `cluster` as replaced.
+///
 /// # Errors
 /// When the cluster was replaced. An unreachable store is not an error.
 pub(crate) async fn check(claims: &dyn ClaimStore, cluster: &str) -> Result<(), ClusterError> {
@@ -101,8 +103,9 @@ pub(crate) async fn living(claims: &dyn ClaimStore, mut heard: PeerStatuses) -> 
     heard
 }
 
-/// Leaves a replaced cluster and archives this member's files. Returns the identity to continue with: the unchanged
-/// one, none, or that of the new cluster's founder.
+/// If the cluster was replaced or marked as lost, leaves it and archives this member's files.
+///
+/// Returns the identity to continue with: the unchanged one, none, or that of the new cluster's founder.
 pub(crate) async fn part(
     settings: &Settings,
     others: &Directory,

@@ -1,6 +1,6 @@
-//! Starts a run of an admitted member: registers it in the log, catches up, and obtains its first lease.
+//! Registers a new process (*run*) of an admitted member in the Raft log, catches up, and obtains the first lease.
 //!
-//! A run can be declared dead at any of these steps. It has not acted yet, so the node simply registers a new one.
+//! The run can be declared dead at any of these steps. It has not served yet, so the node simply registers a new one.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -22,19 +22,19 @@ use crate::raft::Address;
 use crate::retry::Retry;
 use crate::{lease, reform};
 
-/// After this time without a commit, the leader and the addresses on disk are taken for outdated, and the peers are asked.
+/// After this time without a commit, the leader and addresses on disk may be outdated, so the peers are asked for them.
 const ASK_PEERS_AFTER: Duration = Duration::from_millis(250);
 
-/// How long followers that do not answer may delay the start.
+/// How long start-up waits for the followers when it announces this node's address to them.
 const INTRODUCTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A run in the log, and when its registration was proposed.
+/// A node process that is registered in the Raft log, and when its registration was proposed.
 struct Registered {
     run: RunId,
     proposed_at: Instant,
 }
 
-/// The start of a run.
+/// The steps that register this node process with the cluster at start-up.
 pub(crate) struct Registration<'a> {
     pub(crate) member: &'a Arc<Member>,
     pub(crate) settings: &'a Settings,
@@ -44,8 +44,10 @@ pub(crate) struct Registration<'a> {
 // === impl Registration ===
 
 impl Registration<'_> {
-    /// Returns a run that holds a lease. The wait for a quorum has no limit, since a restart would not help. Once a quorum has
-    /// registered the node, `join_timeout` applies.
+    /// Registers this node process, and returns its id and its lease.
+    ///
+    /// The wait for a quorum has no limit, since a restart would not help. Once a quorum has registered the node,
+    /// `join_timeout` applies.
     pub(crate) async fn start(&self, scope: &TaskScope) -> Result<(RunId, Lease), ClusterError> {
         if self.member.identity.founder {
             self.found().await?;
@@ -63,12 +65,12 @@ impl Registration<'_> {
                 Some(lease) if proposed_at.elapsed() < lease::UNREACHABLE => {
                     return Ok((run, lease));
                 }
-                // Peers may have reported this run as unreachable, and the leader may already be ending it.
+                // Peers may have reported this node as unreachable, and the leader may already be declaring it dead.
                 Some(_) => {
-                    tracing::info!(%run, "this run was slow to connect to its peers; starting a new run");
+                    tracing::info!(%run, "this node was slow to connect to its peers; registering it again");
                 }
                 None => {
-                    tracing::warn!(%run, "this run was declared dead before it served; starting a new run");
+                    tracing::warn!(%run, "this node was declared dead before it served; registering it again");
                 }
             }
             registered = self.register().await?;
@@ -96,7 +98,7 @@ impl Registration<'_> {
         }
     }
 
-    /// Registers a new run, which ends the previous one of this member.
+    /// Registers a new process id for this member, which ends the member's previous one.
     async fn register(&self) -> Result<Registered, ClusterError> {
         let register = Command::Register {
             member: MemberId(self.member.identity.member),
@@ -111,12 +113,14 @@ impl Registration<'_> {
                 Ok(Registered { run, proposed_at })
             }
             Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
-            other => Err(ClusterError::Stopped(format!("registered with {other:?}"))),
+            other => Err(ClusterError::Stopped(format!("unexpected reply to this node's registration: {other:?}"))),
         }
     }
 
-    /// Repeats the registration to the followers, which refuse it. Revision `1ca6625` takes a member's new address only from a Raft
-    /// call of that member, and would go on dialling the old one.
+    /// Announces this node's address to the followers by sending them the registration, which they refuse.
+    ///
+    /// A node of revision `1ca6625` learns a member's new address only from a Raft call by that member, and would
+    /// otherwise keep dialling the old address.
     async fn introduce(&self, register: &Command) {
         let member = self.member;
         let (command, members) = (Bytes::from(register.encode()), member.table.members());
@@ -130,8 +134,8 @@ impl Registration<'_> {
         drop(timeout(INTRODUCTION_TIMEOUT, join_all(calls)).await);
     }
 
-    /// Commits a command, and returns once this node has applied it, with the start of the attempt that succeeded. All nodes may
-    /// have restarted at other addresses.
+    /// Commits a command and waits until this node has applied it. Returns the answer, and when the successful attempt
+    /// began. Works even if all nodes have restarted at other addresses.
     async fn commit(&self, command: &Command) -> Result<(Answer, Instant), ClusterError> {
         let member = self.member;
         let command = Bytes::from(command.encode());
@@ -147,7 +151,7 @@ impl Registration<'_> {
             }
             let (mut done, mut heard) = (None, PeerStatuses::default());
             let attempt = Instant::now();
-            // A former leader restarts as a leader without a quorum, whose log would hold the command for seconds.
+            // A restarted former leader still acts as leader without a quorum, and would block the command for seconds.
             if member.is_led() {
                 done = member.try_once(&command).await?;
             }
@@ -162,7 +166,7 @@ impl Registration<'_> {
                 }
             }
             match done {
-                // The leader does not replicate to a node that it refuses.
+                // Do not wait to catch up: the leader does not replicate to a node that it refuses.
                 Some((_, refused @ Answer::Refused(_))) => return Ok((refused, attempt)),
                 Some((index, answer)) => {
                     return self.catch_up(index).await.map(|()| (answer, attempt));
@@ -198,7 +202,7 @@ impl Registration<'_> {
     /// times out.
     async fn catch_up(&self, index: u64) -> Result<(), ClusterError> {
         let member = self.member;
-        // Without this entry the node cannot win an election, and standing in one would depose the leader.
+        // Disable elections: without this entry the node cannot win one, and starting one would depose the leader.
         member.raft.runtime_config().elect(false);
         let mut retry = Retry::new(
             &self.settings.wait,

@@ -5,12 +5,12 @@ use std::time::Duration;
 use rookery_lifecycle::WaitStatus;
 use tokio::time::Instant;
 
-/// The pause after the first attempt. It doubles after each further one.
+/// Backoff after the first failed attempt. It doubles after each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The attempts of one step. The node's [`WaitStatus`] shows the step and why its last attempt failed.
+/// Backoff state of one start-up step. The node's [`WaitStatus`] shows the step and why its last attempt failed.
 #[derive(Debug)]
 pub(crate) struct Retry {
     status: WaitStatus,
@@ -21,7 +21,7 @@ pub(crate) struct Retry {
 // === impl Retry ===
 
 impl Retry {
-    /// Begins a step. `target` completes "waiting for".
+    /// Begins a start-up step. `target` is the text that follows "waiting for" in the node's status.
     pub(crate) fn new(status: &WaitStatus, target: &'static str) -> Self {
         status.begin(target);
         Self {
@@ -39,7 +39,7 @@ impl Retry {
     /// Records why an attempt failed, and sleeps until the next one.
     pub(crate) async fn pause(&mut self, reason: String) {
         self.status.explain(reason);
-        // Nodes that start together do not retry together.
+        // Add jitter, so that nodes that start together do not retry together.
         let jitter = getrandom::u32().map_or(0, |random| random % 256);
         tokio::time::sleep(self.pause * (256 + jitter) / 512).await;
         self.pause = MAX_PAUSE.min(self.pause * 2);

@@ -22,7 +22,7 @@ label! {
         Lead = "lead",
         /// Renew the lease.
         Renew = "renew",
-        /// Ask whether a run is dead.
+        /// Ask a voter whether it considers a node dead.
         Inquire = "inquire",
         /// Fetch the cluster secret.
         Secret = "secret",
@@ -32,11 +32,11 @@ label! {
 label! {
     /// The result of an RPC.
     pub(crate) enum RpcResult("code") {
-        /// It succeeded.
+        /// The RPC succeeded.
         Ok = "ok",
         /// The peer was unreachable.
         Unavailable = "unavailable",
-        /// It timed out.
+        /// The RPC timed out or was cancelled.
         Timeout = "timeout",
         /// The peer returned another error.
         Refused = "refused",

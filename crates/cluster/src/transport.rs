@@ -39,7 +39,7 @@ impl Dialer {
         Self { tls }
     }
 
-    /// Whether it connects without TLS.
+    /// Whether connections to other nodes are plaintext, without TLS.
     pub(crate) fn is_plain(&self) -> bool {
         self.tls.is_none()
     }

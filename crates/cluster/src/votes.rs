@@ -1,4 +1,4 @@
-//! A node's own vote: it gets one before it reports ready, and hands it over before it stops.
+//! This node's role as a Raft voter: it is promoted before it reports ready, and demoted before it stops.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::node::Node;
 /// How long a node that starts to serve waits for its promotion.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a draining node waits for the leader to move the votes.
+/// How long a draining node waits for the leader to choose voters that have a quorum without it.
 const DEMOTION_TIMEOUT: Duration = Duration::from_secs(4);
 
 // === impl Node ===
@@ -26,11 +26,12 @@ impl Node {
             let chosen = node.electorate().choose(voters);
             voters.contains(&own) || chosen.is_none_or(|chosen| !chosen.contains(&own))
         };
-        // A node that is promoted later serves just as well.
+        // A timeout is harmless: the node can serve before it is promoted.
         drop(timeout(PROMOTION_TIMEOUT, self.until(is_settled)).await);
     }
 
-    /// Makes the cluster independent of this draining node: the others get a quorum of their own, and one of them leads.
+    /// Prepares the cluster for this draining node's stop: waits until the others have a quorum without it, and
+    /// transfers the leadership to one of them.
     pub async fn step_down(&self) {
         if timeout(DEMOTION_TIMEOUT, self.until(Self::is_dispensable))
             .await

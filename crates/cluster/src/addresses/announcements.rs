@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 use super::LOOKUP_TIMEOUT;
 use super::dns::Dns;
 
-/// How long an announcement outlives its node.
+/// How long an address announcement stays in the store after its node last refreshed it.
 const LIFETIME: Duration = Duration::from_secs(60);
 
 /// How often a node repeats its announcement: the store may have lost it.
@@ -28,11 +28,11 @@ const READ_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum number of socket addresses that one node announces.
 const MAX_SOCKETS: usize = 8;
 
-/// One node's entry in the store.
+/// The entry that a node writes to the shared store so that other nodes can find it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Announcement {
     pub(crate) sockets: Vec<SocketAddr>,
-    /// The [`digest`] of its `cluster.peers`. Nodes of one deployment have the same.
+    /// The [`digest`] of the node's `cluster.peers`. All nodes of one deployment have the same digest.
     pub(crate) peers: String,
 }
 
@@ -48,21 +48,21 @@ pub(crate) struct Announcements {
     last: watch::Receiver<ByAddress>,
 }
 
-/// The node that is announced.
+/// The addresses of this node from which its announcement is built.
 #[derive(Debug)]
 pub(crate) struct LocalNode {
-    /// Its advertised address.
+    /// This node's advertised address, as `host:port`.
     pub(crate) address: String,
-    /// Where it listens; the IP address may be a wildcard.
+    /// The address of this node's cluster listener. The IP address may be a wildcard.
     pub(crate) listen: SocketAddr,
-    /// Its `cluster.peers`.
+    /// This node's `cluster.peers` setting.
     pub(crate) peers: Vec<String>,
 }
 
 // === impl Announcements ===
 
 impl Announcements {
-    /// Reads the store on demand, for as long as the scope lives.
+    /// Starts the task that reads the announcements from the store on demand. The task runs in `scope`.
     pub(super) fn start(
         store: Arc<dyn ClaimStore>,
         scope: &TaskScope,
@@ -80,7 +80,7 @@ impl Announcements {
         })
     }
 
-    /// Announces this node for as long as the scope lives.
+    /// Starts a task in `scope` that periodically writes this node's addresses to the store.
     pub(crate) fn announce(
         &self,
         own: LocalNode,
@@ -158,7 +158,7 @@ fn parse(value: &str) -> Announcement {
     }
 }
 
-/// A short name for a list of peers, in any order.
+/// Returns a checksum of a list of peers that does not depend on their order.
 pub(crate) fn digest(peers: &[String]) -> String {
     let mut peers = peers.to_vec();
     peers.sort_unstable();
@@ -190,8 +190,9 @@ impl LocalNode {
     }
 }
 
-/// Picks among the `local` addresses of a wildcard listener. If the advertised name resolves to some of them, the operator has chosen
-/// that network, and cluster traffic stays on it.
+/// Picks the addresses to announce among the `local` addresses of a wildcard listener.
+///
+/// If the advertised name resolves to some of them, the operator has chosen that network, so only those are picked.
 fn select(listen: SocketAddr, local: &[IpAddr], named: &[SocketAddr]) -> Vec<SocketAddr> {
     let is_usable = |ip: &IpAddr| match ip {
         IpAddr::V4(ip) => !ip.is_loopback() && !ip.is_link_local(),

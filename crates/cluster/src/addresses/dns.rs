@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Looks up `host:port`. Cheap to clone.
+/// Resolves `host:port` names through the system's resolver. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Dns {
     names: Arc<Mutex<HashMap<String, watch::Sender<Lookup>>>>,
 }
 
-/// The state of one name.
+/// Whether a DNS lookup of one name is running, and the result of the previous lookup.
 #[derive(Debug, Default)]
 struct Lookup {
     is_running: bool,

@@ -44,14 +44,14 @@ pub(crate) struct Resolver {
     pub(crate) dialer: Dialer,
     pub(crate) dns: Dns,
     pub(crate) announcements: Announcements,
-    /// Where each name was last confirmed.
+    /// For each advertised address, the socket address at which the node last confirmed its identity.
     confirmed: Arc<Mutex<HashMap<String, SocketAddr>>>,
 }
 
 // === impl Resolver ===
 
 impl Resolver {
-    /// A resolver whose reads of the store run in this scope.
+    /// Creates a resolver, and starts its task that reads announcements from the store in `scope`.
     pub(crate) fn start(
         store: Arc<dyn ClaimStore>,
         dialer: Dialer,
@@ -109,7 +109,7 @@ impl Resolver {
         Err(io::Error::other(format!("{address} not found: {failures}")))
     }
 
-    /// Asks the node at `candidate` whether it is the wanted one.
+    /// Checks that the node at `candidate` belongs to `cluster` and advertises `address`.
     async fn probe(
         &self,
         candidate: SocketAddr,

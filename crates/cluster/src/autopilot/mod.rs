@@ -1,4 +1,4 @@
-//! The leader keeps the Raft group in line with the routing table, one step at a time.
+//! Autopilot: the leader changes the Raft membership, one step at a time, to match the routing table's member list.
 //!
 //! A new member starts as a learner. [`voters`] chooses who votes. A member that is removed from the table leaves the group; so does
 //! one that has lost its disk, as soon as the new member at its address is there.
@@ -22,14 +22,14 @@ use voters::{Availability, Electorate};
 /// Interval between the leader's membership checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long the reason for a demotion must persist. Nodes that are all stopped at once keep their votes.
+/// How long the leader waits before it demotes a voter, so that nodes that are all stopped at once stay voters.
 const DEMOTION_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a change of the group may take to commit. It may still commit later.
+/// How long the leader waits for a Raft membership change to commit. The change may still commit later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Time for a member to show that it still replicates after a newer member registers its address. The leader may have
-/// to reach it first, and there must be a new entry to replicate.
+/// How long an old member has to show that it is still running after a newer member registers the same address. The
+/// leader may have to reconnect to it first, and needs a new entry to replicate.
 const REPLACEMENT_DELAY: Duration = Duration::from_secs(5);
 
 /// A learner that lacks more entries than this has not caught up.
@@ -38,10 +38,10 @@ const MAX_LEARNER_LAG: u64 = 16;
 /// Two members that advertise the same address.
 #[derive(Debug)]
 struct AddressConflict {
-    /// The older one first.
+    /// The ids of the two members, the older member first.
     pair: (MemberId, MemberId),
     since: Instant,
-    /// Whether the warning that both are running has been logged.
+    /// Whether the warning about two running nodes with one address has been logged.
     is_logged: bool,
 }
 
@@ -166,10 +166,10 @@ fn address_conflict(members: &Members) -> Option<(MemberId, MemberId)> {
     })
 }
 
-/// The next step that makes the group have the members of the table, at their addresses.
+/// Returns the next change needed for the Raft membership to match the routing table's members and addresses.
 fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<MembershipChange> {
     if let [_, .., target] = group.get_joint_config().as_slice() {
-        // A change of voters has two entries, and its leader wrote only the first.
+        // A change of voters takes two log entries (joint consensus), and the previous leader wrote only the first.
         return Some(MembershipChange::SetVoters(target.clone()));
     }
     let mut changed = members.clone();
@@ -188,8 +188,9 @@ fn next(group: &Membership, members: &BTreeMap<u64, Address>) -> Option<Membersh
     }
 }
 
-/// Chooses new voters, all of which have just shown that they are fit. The table learns of a crash only after seconds, and a change
-/// that depends on a dead node would block the log.
+/// Chooses new voters, and checks with a status request that each is eligible.
+///
+/// The routing table shows a crash only after seconds, and a change that depends on a dead node would block Raft.
 async fn choose_verified(
     member: &Member,
     mut electorate: Electorate,
@@ -213,7 +214,7 @@ async fn choose_verified(
     None
 }
 
-/// Whether a member answers and is not about to stop; a learner also has to be ready and to have caught up.
+/// Whether a member may vote: it responds and is not about to stop. A learner must also be ready and caught up.
 async fn is_fit(member: &Member, id: u64, votes: bool) -> bool {
     let members = member.table.members();
     let Some(address) = members.get(MemberId(id)).map(|it| &it.address) else {

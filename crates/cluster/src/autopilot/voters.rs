@@ -10,15 +10,15 @@ use rookery_routing::{MemberState, Members};
 /// A member's availability as a voter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Availability {
-    /// It serves clients. Only these become voters.
+    /// The member serves clients. Only serving members are promoted to voter.
     Serving,
-    /// It has a run and does not serve yet. It keeps a vote that it has.
+    /// The member's process is running but does not serve yet. If the member is a voter, it stays one.
     Starting,
-    /// It is down, or it drains and may stop at any time.
+    /// The member is down, or is draining and may stop at any time.
     Unavailable,
 }
 
-/// The members, as far as the choice of voters depends on them.
+/// The input for choosing Raft voters: each member's availability, the leader and the maximum number of voters.
 #[derive(Clone, Debug)]
 pub(crate) struct Electorate {
     pub(crate) members: BTreeMap<u64, Availability>,
@@ -29,7 +29,7 @@ pub(crate) struct Electorate {
 // === impl Electorate ===
 
 impl Electorate {
-    /// The members of the routing table.
+    /// Builds the candidates from the members in the routing table.
     pub(crate) fn of(members: &Members, leader: Option<u64>, max_voters: usize) -> Self {
         let members = members.iter().map(|(id, member)| {
             let condition = match (member.run, member.standing) {
@@ -46,7 +46,7 @@ impl Electorate {
         }
     }
 
-    /// The set that should replace `voters`, if any.
+    /// Returns a better set of voters than `voters`, or `None` if no change is needed.
     pub(crate) fn choose(&self, voters: &BTreeSet<u64>) -> Option<BTreeSet<u64>> {
         let is_member = |id: &u64| self.members.contains_key(id);
         let is_valid = voters.iter().all(is_member)
@@ -60,7 +60,7 @@ impl Electorate {
         (!is_valid || self.tolerance(&best) > self.tolerance(voters)).then_some(best)
     }
 
-    /// The largest odd number of serving members, with as few changes as possible.
+    /// Picks the largest allowed odd number of serving members, preferring current voters and the leader.
     fn best(&self, voters: &BTreeSet<u64>) -> BTreeSet<u64> {
         let serving = self
             .members
@@ -72,7 +72,7 @@ impl Electorate {
         serving.into_iter().take(odd.min(self.max_voters)).collect()
     }
 
-    /// How many more of these voters may fail; `None` if those that stay are no majority.
+    /// How many more of these voters may fail; `None` if the available voters are already no majority.
     pub(crate) fn tolerance(&self, voters: &BTreeSet<u64>) -> Option<usize> {
         let conditions = voters.iter().filter_map(|id| self.members.get(id));
         let staying = conditions.filter(|it| **it != Availability::Unavailable);

@@ -17,23 +17,23 @@ use super::pace::Pacer;
 use super::progress::{CompletedRanges, joined};
 use super::receiving::{Inbox, over};
 
-/// Receive state for one run of another node. It survives reconnects.
+/// Tracks which messages from one process of another node were received and handled. It survives reconnects.
 #[derive(Debug)]
 pub(super) struct ReceiveState {
-    /// The run of this node.
+    /// The id of this node's process. The first report names it, so that the sender can detect a restart.
     run: u32,
     /// Number of the last peer message that was dispatched.
     received: AtomicU64,
     pub(super) settled: Arc<Settlements>,
     told: Mutex<ReportState>,
-    /// Set when this node stops acknowledging.
+    /// Set when this node stops acknowledging peer messages, at shutdown.
     silent: Arc<AtomicBool>,
 }
 
 #[derive(Debug, Default)]
 struct ReportState {
     settled: CompletedRanges,
-    /// The newest stream, which alone sends reports.
+    /// Number of the newest gRPC stream from the peer. Only that stream sends reports.
     stream: u64,
 }
 
@@ -60,7 +60,7 @@ impl ReceiveState {
         }
     }
 
-    /// Marks all numbers below `end` as received, and returns the first that is new.
+    /// Marks all message numbers below `end` as received, and returns the first number that is not a duplicate.
     pub(super) fn begin(&self, end: u64) -> u64 {
         let before = self
             .received
@@ -89,7 +89,7 @@ impl ReceiveState {
         if has_greeted && settled.is_pending() {
             return Poll::Pending;
         }
-        // Checked after polling: messages dropped by the shutdown must not be reported as settled.
+        // Checked after polling: messages that the shutdown dropped must not be acknowledged as handled.
         if self.silent.load(Ordering::SeqCst) {
             return Poll::Ready(None);
         }

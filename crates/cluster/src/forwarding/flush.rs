@@ -1,5 +1,5 @@
-//! The last exchange before a node exits. Without it, a peer would resend what this node has handled and not yet reported, and
-//! bounce the requests that are still in transit.
+//! The flush: the last exchange with each peer before a node exits. Without it, a peer would resend messages that
+//! this node has handled but not yet acknowledged, and would bounce the requests that are still in transit.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,8 +19,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 // === impl Forwarder ===
 
 impl Forwarder {
-    /// Waits until these nodes have nothing in flight to this one, or are exiting too. They must have been told that it drains.
-    /// If `none_serves`, homes stay on the nodes that drain, so it waits until all are exiting.
+    /// Waits until `peers` have no messages in flight to this node, or are exiting too.
+    ///
+    /// The peers must already know that this node is draining. If no node serves (`none_serves`), homes stay on the
+    /// draining nodes, so this waits until all peers are exiting.
     pub(crate) async fn flush(&self, peers: Vec<NodeId>, none_serves: impl Fn() -> bool) {
         let queues: Vec<_> = peers.into_iter().filter_map(|it| self.queue(it)).collect();
         for queue in &queues {
@@ -42,7 +44,7 @@ impl Forwarder {
         }
     }
 
-    /// Settles the flush of an exiting node when the queue to it is empty.
+    /// Acknowledges the flush message of an exiting node as soon as the queue to that node is empty.
     pub(super) fn answer_flush(&self, from: NodeId, permit: Permit) {
         let Some(queue) = self.queue(from) else {
             return;
@@ -53,7 +55,7 @@ impl Forwarder {
             drop(permit);
         };
         if let Err(closed) = self.shared.scope.spawn("flush of another node", task) {
-            tracing::debug!(%closed, "a flush is settled at once");
+            tracing::debug!(%closed, "cannot wait for the queue to an exiting peer to empty; it may exit at once");
         }
     }
 }

@@ -6,8 +6,10 @@ use rookery_stanza::Kind;
 /// About how many bytes of memory a peer message takes besides its stanzas.
 const MESSAGE_OVERHEAD_BYTES: usize = 200;
 
-/// The multiple of the queue limit at which this message is refused. Stanzas that can be bounced are refused first,
-/// other stanzas much later. `None`: never, as the number of sessions bounds these.
+/// Returns the multiple of the queue limit at which a message is refused.
+///
+/// Stanzas that can be bounced are refused first, other stanzas much later. `None` means never: the number of sessions
+/// already bounds such messages.
 pub(super) fn limit_factor(envelope: &Envelope) -> Option<usize> {
     match &envelope.message {
         PeerMessage::Stanzas(Stanzas::One(stanza, _)) | PeerMessage::ForService(stanza, _)
@@ -15,13 +17,14 @@ pub(super) fn limit_factor(envelope: &Envelope) -> Option<usize> {
         {
             Some(1)
         }
-        // Without the error, the sender would assume delivery. The sender's credit bounds errors and answers.
+        // Never refuse errors and responses: without its error, a sender would assume delivery. The sender's limit on
+        // in-flight stanzas bounds them.
         PeerMessage::Stanzas(Stanzas::One(stanza, _))
             if envelope.permit.is_some() && !matches!(stanza.kind, Kind::Presence(_)) =>
         {
             None
         }
-        // Answers and presence would be lost. The credit of their session bounds them.
+        // Responses and presence cannot be bounced, so they would be lost. The session's in-flight limit bounds them.
         PeerMessage::FromSession(_, FromSession::Submit(batch)) => {
             let is_answerable = batch.iter().all(|sent| sent.stanza.kind.is_answerable());
             is_answerable.then_some(1)

@@ -9,9 +9,9 @@ use crate::metrics::PEER;
 label! {
     /// Direction of forwarded stanzas.
     pub(super) enum Direction("direction") {
-        /// From the other node.
+        /// Stanzas received from the other node.
         In = "in",
-        /// To the other node.
+        /// Stanzas sent to the other node.
         Out = "out",
     }
 }
@@ -19,9 +19,9 @@ label! {
 label! {
     /// Result of a probe.
     pub(super) enum ProbeResult("result") {
-        /// The other node has settled it in time.
+        /// The other node acknowledged the probe in time.
         Ok = "ok",
-        /// It timed out.
+        /// The probe timed out.
         Lost = "lost",
     }
 }
@@ -40,26 +40,26 @@ pub(crate) struct Metrics {
     probe_time: Histogram,
 }
 
-/// The handles for one node.
+/// Forwarding metrics for one peer.
 #[derive(Debug)]
 pub(crate) struct PeerMetrics {
-    /// Stanzas that were sent to it.
+    /// Stanzas sent to the peer.
     pub(super) sent: Counter,
-    /// Stanzas that came from it.
+    /// Stanzas received from the peer.
     pub(super) received: Counter,
-    /// Unsettled peer messages in its queue.
+    /// Queued messages that the peer has not acknowledged.
     pub(super) messages: Gauge,
-    /// Their bytes.
+    /// Memory used by the messages that the peer has not acknowledged.
     pub(super) bytes: Gauge,
-    /// Age of the oldest one.
+    /// Age of the oldest message that the peer has not acknowledged.
     pub(super) oldest: Seconds,
-    /// Peer messages that were refused.
+    /// Messages refused because the queue to the peer was full.
     pub(super) refused: Counter,
-    /// Streams to it.
+    /// Forwarding streams opened to the peer.
     pub(super) connected: Counter,
-    /// Peer messages from it that could not be decoded.
+    /// Messages from the peer that could not be decoded.
     pub(super) unreadable: Counter,
-    /// Probes to it.
+    /// Probes sent to the peer, by result.
     pub(super) probes: CounterFamily<ProbeResult>,
     /// Round-trip time of probes, over all peers.
     pub(super) probe_time: Histogram,
@@ -77,7 +77,7 @@ impl Metrics {
             ),
             messages: registry.growing(
                 "cluster_forward_queue_stanzas",
-                "Peer messages queued for another node and not yet settled.",
+                "Peer messages queued for another node that it has not yet acknowledged.",
                 PEER,
             ),
             bytes: registry.growing(
@@ -87,7 +87,7 @@ impl Metrics {
             ),
             oldest: registry.growing(
                 "cluster_forward_queue_oldest_seconds",
-                "Age of the oldest unsettled peer message to another node, at a resolution of one second.",
+                "Age of the oldest unacknowledged peer message to another node, at a resolution of one second.",
                 PEER,
             ),
             refused: registry.growing(

@@ -1,11 +1,12 @@
-//! Forwards peer messages between the homes of two nodes: in order, exactly once, and retained until their effects are
-//! settled.
+//! Forwards peer messages between the homes of two nodes, in order and exactly once. The sender keeps a message until
+//! it is *settled*: the receiver has delivered, stored or bounced its stanzas.
 //!
-//! Each run of a peer has a queue of numbered peer messages. `sending` keeps one gRPC stream to the peer, and resumes
-//! after a reconnect. `receiving` dispatches each message with a permit; `answers` reports the message as settled when
-//! the permit is dropped.
+//! Each peer process (a *run*) has a queue of numbered messages. `sending` keeps one gRPC stream to the peer, and
+//! resumes after a reconnect. `receiving` dispatches each message with a guard (a *permit*); `answers` acknowledges
+//! the message when that guard is dropped.
 //!
-//! When a run ends in the routing table, its queue is closed and the homes reroute the unsettled messages.
+//! When the routing table shows that a peer's process has ended, its queue is closed and the homes reroute the
+//! unacknowledged messages.
 
 mod answers;
 pub mod codec;
@@ -50,21 +51,21 @@ use receiving::Inbox;
 /// refused. Other stanzas are refused at four times the limit.
 #[derive(Clone, Copy, Debug)]
 pub struct QueueLimits {
-    /// Peer messages.
+    /// Maximum number of queued peer messages.
     pub messages: usize,
-    /// Bytes of memory that they take.
+    /// Maximum memory used by the queued peer messages, in bytes.
     pub bytes: usize,
 }
 
 /// The part of the routing table that the queues read.
 pub trait TableView: Send + Sync + fmt::Debug {
-    /// The index of the entry that the table of this node has applied last.
+    /// Index of the last Raft log entry applied to this node's routing table.
     fn applied(&self) -> u64;
 
-    /// Waits until the table of this node has applied the entry of this index.
+    /// Waits until this node's routing table has applied the Raft log entry at `index`.
     fn reaches(&self, index: u64) -> BoxFuture<'_, ()>;
 
-    /// The `host:port` of a run; `None` if the run has ended.
+    /// The `host:port` of a node process; `None` if that process has ended.
     fn address(&self, node: NodeId) -> Option<Arc<str>>;
 }
 
@@ -79,11 +80,11 @@ struct ForwarderState {
     settings: QueueLimits,
     table: Arc<dyn TableView>,
     peers: Arc<dyn PeerApi>,
-    /// The run of this node.
+    /// The id of this node's process.
     run: RunId,
     metrics: Metrics,
     scope: TaskScope,
-    /// A short list, read for every peer message.
+    /// The queue to each peer. A `Vec`, because there are few peers and it is searched for every message.
     forwarder: RwLock<Vec<Arc<PeerQueue>>>,
     inboxes: Mutex<HashMap<NodeId, Inbox>>,
     handler: SetOnce<Arc<dyn ClusterHandler>>,
@@ -105,7 +106,7 @@ impl Default for QueueLimits {
 // === impl Forwarder ===
 
 impl Forwarder {
-    /// Creates the queues of the run `run`. They call other nodes through `peers`, on tasks of `scope`.
+    /// Creates the forwarder of the node process `run`. It calls other nodes through `peers`, on tasks of `scope`.
     pub fn new(
         settings: QueueLimits,
         table: Arc<dyn TableView>,
@@ -133,14 +134,14 @@ impl Forwarder {
     /// Starts dispatching incoming peer messages to `handler`.
     pub fn open(&self, handler: Arc<dyn ClusterHandler>) {
         if self.shared.handler.set(handler).is_err() {
-            tracing::error!("the queues were opened twice");
+            tracing::error!("bug: a handler for peer messages was registered twice; the second is ignored");
         }
     }
 
     /// Accepts a stream of peer messages from another node, and returns the stream of progress reports.
     ///
     /// # Errors
-    /// When the caller's run has ended, or this node is stopping.
+    /// When the calling node was declared dead, or this node is stopping.
     pub fn accept(
         &self,
         caller: &Caller,
@@ -150,8 +151,8 @@ impl Forwarder {
         Ok(answers::ProgressReporter::new(inbox, messages).boxed())
     }
 
-    /// Stops acknowledging incoming messages. Call it before stopping this node's homes: messages that they drop then
-    /// stay unsettled, and the senders reroute them.
+    /// Stops acknowledging incoming messages. Call it before stopping this node's homes: messages that the homes drop
+    /// then stay unacknowledged, and the senders reroute them.
     pub fn stop_acknowledging(&self) {
         self.shared.silent.store(true, Ordering::SeqCst);
     }
@@ -167,8 +168,8 @@ impl Forwarder {
         }
     }
 
-    /// The number up to which all messages to a node are settled; 0 if the node is down, since its unsettled messages
-    /// are being returned.
+    /// The sequence number up to which a node has acknowledged all messages; 0 if the node is down, since its
+    /// unacknowledged messages are being rerouted.
     pub fn settled(&self, by: NodeId) -> u64 {
         self.known(by).map_or(0, |queue| queue.settled())
     }
@@ -179,13 +180,13 @@ impl Forwarder {
         queue.map_or_else(Vec::new, |queue| queue.take_back(unbegun))
     }
 
-    /// Whether all peer messages are settled.
+    /// Whether the other nodes have acknowledged all messages queued for them.
     pub fn are_empty(&self) -> bool {
         let forwarder = self.shared.forwarder.read();
         forwarder.iter().all(|queue| queue.is_empty())
     }
 
-    /// Closes the queue and inbox of a node that was declared dead, and returns its unsettled messages in order.
+    /// Closes the queue and inbox of a node that was declared dead, and returns its unacknowledged messages in order.
     pub fn close(&self, node: NodeId) -> Vec<Envelope> {
         self.shared.inboxes.lock().remove(&node);
         let mut forwarder = self.shared.forwarder.write();
@@ -216,7 +217,7 @@ impl Forwarder {
             scope,
             ..
         } = &*self.shared;
-        // Looked up under the lock, so that `close` finds the queue of a run that is ending right now.
+        // Look up the address under the lock, so that `close` finds the queue of a peer that is going down right now.
         let address = table.address(node)?;
         let (metrics, table) = (metrics.peer(&address), Arc::clone(table));
         let queue = Arc::new(PeerQueue::new(node, address, *settings, table, metrics));

@@ -1,4 +1,4 @@
-//! The send window: unsettled peer messages that were sent or are about to be.
+//! The send window: peer messages that were sent, or are about to be, and that the peer has not acknowledged.
 
 use std::collections::VecDeque;
 use std::collections::vec_deque::Drain;
@@ -20,32 +20,32 @@ const MAX_BATCH_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct QueuedMessage {
     pub(super) envelope: Envelope,
-    /// About how much memory it takes.
+    /// Estimated memory use of the message, in bytes.
     pub(super) bytes: usize,
-    /// The items that were taken back, by their indexes in the peer message as it was sent.
+    /// Original indexes of the message's items that the peer returned unprocessed, and that were removed from it.
     pub(super) taken: Vec<u32>,
 }
 
-/// A batch that is to be sent.
+/// A batch of encoded peer messages, ready to be sent.
 #[derive(Debug)]
 pub(super) struct OutgoingBatch {
     pub(super) batch: wire::Batch,
-    /// How many stanzas it has.
+    /// Number of stanzas in the batch.
     pub(super) stanzas: u64,
-    /// Whether more may follow at once.
+    /// Whether more messages may be ready, so that the next batch should follow without a pause.
     pub(super) is_followed: bool,
 }
 
 /// The send window of one queue.
 #[derive(Debug)]
 pub(super) struct SendWindow {
-    /// The peer messages, with gaps where some are settled.
+    /// The messages in sequence order. `None` marks a message that the peer has acknowledged.
     messages: VecDeque<Option<QueuedMessage>>,
-    /// The number of the first of them.
+    /// Sequence number of the first element of `messages`.
     first: u64,
-    /// How many of them the current stream has sent or can skip.
+    /// Number of leading `messages` that the current stream has sent or can skip.
     sent: usize,
-    /// The current stream, and whether it may send.
+    /// Number of the current gRPC stream. It may send only once `is_open` is set.
     stream: u64,
     is_open: bool,
     writer: Writer,
@@ -54,8 +54,8 @@ pub(super) struct SendWindow {
 // === impl QueuedMessage ===
 
 impl QueuedMessage {
-    /// Removes these items, and returns whether the message is now empty. Each account of a fan-out returns its item
-    /// separately.
+    /// Removes these items from the message, and returns them and whether the message is now empty. Each recipient of
+    /// a fan-out returns its item separately.
     fn take(&mut self, items: &[u32]) -> (PeerMessage, bool) {
         let left = |item: &u32| {
             let before = self.taken.iter().filter(|taken| *taken < item).count();
@@ -82,7 +82,7 @@ impl SendWindow {
         }
     }
 
-    /// The number of the first peer message that is not settled.
+    /// Sequence number of the first message that the peer has not acknowledged.
     pub(super) fn first(&self) -> u64 {
         self.first
     }
@@ -101,7 +101,7 @@ impl SendWindow {
         self.is_open
     }
 
-    /// The other end of this stream has all peer messages up to `received`.
+    /// Lets `stream` send, starting after message number `received`, the last that the peer already has.
     pub(super) fn open(&mut self, stream: u64, received: u64) {
         if self.stream == stream {
             self.sent = self.index(received.saturating_add(1));
@@ -143,7 +143,7 @@ impl SendWindow {
         }
         self.sent += messages.len();
         OutgoingBatch {
-            // It also ends where a peer message is settled already.
+            // A batch also ends early at a message that the peer has already acknowledged, and more may follow that.
             is_followed: messages.len() == MAX_BATCH_MESSAGES
                 || bytes >= MAX_BATCH_BYTES
                 || self.has_more(),
@@ -156,7 +156,7 @@ impl SendWindow {
         }
     }
 
-    /// Takes out the peer messages in these ranges, each the number of its first and of its last one.
+    /// Removes and returns acknowledged messages. `ranges` holds pairs of first and last sequence number.
     pub(super) fn settle(&mut self, ranges: &[u64]) -> Vec<QueuedMessage> {
         let mut settled = Vec::new();
         for range in ranges.chunks_exact(2) {
@@ -170,8 +170,8 @@ impl SendWindow {
         settled
     }
 
-    /// Removes the messages, or parts of them, that the peer has not processed. Returns these, and the entries that
-    /// are now empty.
+    /// Removes the messages, or parts of them, that the peer has not processed. Returns the removed content, and the
+    /// queue entries that became empty.
     pub(super) fn take_back(
         &mut self,
         unbegun: &[UnprocessedItems],
@@ -197,7 +197,7 @@ impl SendWindow {
         (back, done)
     }
 
-    /// Takes out all peer messages. No stream sends any more.
+    /// Removes and returns all messages, and stops the current stream from sending.
     pub(super) fn take_all(&mut self) -> Vec<QueuedMessage> {
         self.new_stream();
         std::mem::take(&mut self.messages)

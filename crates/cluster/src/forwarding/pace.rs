@@ -9,8 +9,8 @@ use tokio::time::{Instant, Sleep};
 /// Pause after a send. Timers round up to a whole millisecond, so it may last twice as long.
 const SEND_PAUSE: Duration = Duration::from_millis(1);
 
-/// Pauses after each send. Light traffic is sent at once; heavy traffic is sent in few batches, since each batch wakes
-/// three tasks.
+/// Enforces a short pause after each send. Light traffic is sent at once, while heavy traffic accumulates into a few
+/// large batches, which matters because each batch wakes three tasks.
 #[derive(Debug)]
 pub(super) struct Pacer(Pin<Box<Sleep>>);
 

@@ -14,10 +14,10 @@ use super::metrics::PeerMetrics;
 use super::outstanding::{OutgoingBatch, QueuedMessage, SendWindow};
 use super::{QueueLimits, TableView, load};
 
-/// The ordered queue of peer messages to one run of a node.
+/// The ordered queue of messages to one process of another node.
 ///
-/// A message is first `posted`, then `outstanding`, and is removed once settled. Senders lock only `posted`, so they
-/// never wait for encoding. Lock order: `outstanding`, then `posted`.
+/// A message is first `posted`, then `outstanding`, and is removed once the peer acknowledges it. Senders lock only
+/// `posted`, so they never wait for encoding. Lock order: `outstanding`, then `posted`.
 #[derive(Debug)]
 pub(super) struct PeerQueue {
     pub(super) node: NodeId,
@@ -27,11 +27,11 @@ pub(super) struct PeerQueue {
     table: Arc<dyn TableView>,
     outstanding: Mutex<SendWindow>,
     posted: Mutex<PostedMessages>,
-    /// All peer messages up to this one are settled.
+    /// The peer has acknowledged all messages up to this sequence number.
     settled: AtomicU64,
-    /// The number of this node's flush, or 0.
+    /// Sequence number of the flush message that this node sends before it exits; 0 until then.
     pub(super) flush: AtomicU64,
-    /// Whether the other node has sent a flush.
+    /// Whether the peer has sent a flush message, which means that it is about to exit.
     pub(super) is_peer_exiting: AtomicBool,
     /// Signalled when the queue is closed.
     closed: Notify,
@@ -41,14 +41,14 @@ pub(super) struct PeerQueue {
 #[derive(Debug, Default)]
 struct PostedMessages {
     queue: VecDeque<QueuedMessage>,
-    /// The number of the last peer message.
+    /// Sequence number of the newest queued message.
     last: u64,
-    /// Number of unsettled messages, including those in transit.
+    /// Number of messages that the peer has not acknowledged, including those in transit.
     messages: usize,
     bytes: usize,
     /// Wakes the stream when it is idle.
     waker: Option<Waker>,
-    /// The peer's run has ended; posts are refused.
+    /// Set when the peer's process has ended. New messages are then refused.
     is_closed: bool,
 }
 
@@ -57,16 +57,16 @@ struct PostedMessages {
 pub(super) struct QueueDepth {
     pub(super) messages: usize,
     pub(super) bytes: usize,
-    /// The number of the last peer message.
+    /// Sequence number of the newest queued message.
     pub(super) last: u64,
-    /// The number of the first peer message that is not settled; beyond the last when all are.
+    /// Sequence number of the first unacknowledged message; greater than `last` if there is none.
     pub(super) first: u64,
 }
 
 // === impl PeerQueue: posting ===
 
 impl PeerQueue {
-    /// Creates an empty queue to the run `node` at `address`.
+    /// Creates an empty queue to the node process `node` at `address`.
     pub(super) fn new(
         node: NodeId,
         address: Arc<str>,
@@ -89,8 +89,8 @@ impl PeerQueue {
         }
     }
 
-    /// Queues a peer message and returns its number. Returns the message instead if the run has ended, or if the queue
-    /// is full and the message may be refused.
+    /// Queues a peer message and returns its sequence number. Returns the message instead if the peer is down, or if
+    /// the queue is full and the message may be refused.
     pub(super) fn post(&self, mut envelope: Envelope) -> Result<u64, Box<Envelope>> {
         let bytes = load::bytes(&envelope.message);
         let mut posted = self.posted.lock();
@@ -127,7 +127,7 @@ impl PeerQueue {
         Ok(number)
     }
 
-    /// All peer messages up to this one are settled.
+    /// The sequence number up to which the peer has acknowledged all messages.
     pub(super) fn settled(&self) -> u64 {
         self.settled.load(Ordering::Acquire)
     }
@@ -144,14 +144,14 @@ impl PeerQueue {
         })
     }
 
-    /// Whether all peer messages are settled. A flush does not count: two exiting nodes would wait for each other.
+    /// Whether the peer has acknowledged all messages except the flush, for which two exiting nodes would deadlock.
     pub(super) fn is_empty(&self) -> bool {
         let flush = self.flush.load(Ordering::Acquire);
         let depth = self.depth();
         depth.is_none_or(|it| it.messages <= usize::from(it.first <= flush))
     }
 
-    /// Removes and returns the messages that the peer has reported as unprocessed. The peer will not settle them.
+    /// Removes and returns the messages that the peer has reported as unprocessed, and so will never acknowledge.
     pub(super) fn take_back(&self, unbegun: &[UnprocessedItems]) -> Vec<Envelope> {
         let mut outstanding = self.outstanding.lock();
         let (back, done) = outstanding.take_back(unbegun);
@@ -159,7 +159,7 @@ impl PeerQueue {
         back
     }
 
-    /// Closes the queue, and returns all unsettled messages in order.
+    /// Closes the queue, and returns all unacknowledged messages in order.
     pub(super) fn close(&self) -> Vec<Envelope> {
         let mut outstanding = self.outstanding.lock();
         let mut posted = self.posted.lock();
@@ -176,7 +176,7 @@ impl PeerQueue {
         back.into_iter().map(|entry| entry.envelope).collect()
     }
 
-    /// Releases entries that were settled or taken back.
+    /// Releases queue entries that the peer acknowledged or returned, and updates the queue's size.
     fn forget(&self, outstanding: MutexGuard<'_, SendWindow>, entries: Vec<QueuedMessage>) {
         self.settled
             .fetch_max(outstanding.first() - 1, Ordering::AcqRel);
@@ -186,7 +186,7 @@ impl PeerQueue {
         let bytes = entries.iter().map(|entry| entry.bytes).sum();
         posted.bytes = posted.bytes.saturating_sub(bytes);
         drop(posted);
-        // Drop the permits outside the locks.
+        // Dropping a message notifies its sender, so do it outside the locks.
         drop(entries);
     }
 }
@@ -204,7 +204,7 @@ impl PeerQueue {
         self.outstanding.lock().new_stream()
     }
 
-    /// The other end of this stream has all peer messages up to `received`: the next ones may be sent.
+    /// Lets `stream` send, starting after message number `received`, the last that the peer already has.
     pub(super) fn open(&self, stream: u64, received: u64) {
         self.outstanding.lock().open(stream, received);
         let waker = self.posted.lock().waker.take();
@@ -218,7 +218,7 @@ impl PeerQueue {
         self.outstanding.lock().is_open()
     }
 
-    /// The next peer messages for a stream; `None` when it is to end.
+    /// Polls for the next batch to send on `stream`; `None` if the stream was replaced or the queue is closed.
     pub(super) fn poll_batch(
         &self,
         stream: u64,

@@ -13,10 +13,10 @@ use super::metrics::ProbeResult;
 /// How often each other node gets a probe.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A probe that is not settled by then is lost.
+/// A probe that the peer has not acknowledged within this time counts as lost.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The sender of a probe.
+/// The placeholder JID that probes carry as their sender.
 pub(super) const PROBE_SENDER: &str = "probe.invalid";
 
 const NO_LOAD: Load = Load {
@@ -51,7 +51,7 @@ impl Forwarder {
             return;
         };
         let begun = Instant::now();
-        // The credit of this message is given back when the other node has settled it.
+        // The permit is dropped when the peer acknowledges the probe, which wakes `settlements`.
         let settlements = Settlements::new();
         let permit = Credit::new(NO_LOAD).take(NO_LOAD, begun.into_std());
         let permit = Some(permit.settling(&settlements, 0..1));

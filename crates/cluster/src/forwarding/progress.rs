@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-/// A set of completed numbers from 1: a contiguous prefix, and ranges beyond it.
+/// A set of completed sequence numbers, which start at 1. Stored as a contiguous prefix and the ranges beyond it.
 #[derive(Debug, Default)]
 pub(super) struct CompletedRanges {
     upto: u64,

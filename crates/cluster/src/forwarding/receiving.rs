@@ -21,21 +21,21 @@ use crate::peer_api::ProgressStream;
 /// Maximum number of queued batches per peer. Further batches are not read from the stream.
 const MAX_QUEUED_BATCHES: usize = 8;
 
-/// Peer messages whose ages differ by less than this share one permit.
+/// Consecutive peer messages whose ages differ by less than this share one start time and flow-control permit.
 const AGE_TOLERANCE: Duration = Duration::from_millis(10);
 
 /// The gRPC service that receives peer messages. It refuses calls until it has a forwarder.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ForwardingService(Arc<SetOnce<Forwarder>>);
 
-/// The inbox for one run of another node.
+/// The queue of batches received from one process of another node.
 #[derive(Clone, Debug)]
 pub(super) struct Inbox {
     pub(super) batches: mpsc::Sender<wire::Batch>,
     pub(super) record: Arc<ReceiveState>,
 }
 
-/// The task that dispatches the peer messages of one run.
+/// The task that passes the messages from one peer process to this node's homes.
 struct Dispatcher {
     from: NodeId,
     record: Arc<ReceiveState>,
@@ -50,7 +50,7 @@ impl ForwardingService {
     /// Starts accepting peer messages.
     pub(crate) fn open(&self, forwarder: Forwarder) {
         if self.0.set(forwarder).is_err() {
-            tracing::error!("the forwarding service was opened twice");
+            tracing::error!("bug: the forwarding service was started twice; the second forwarder is ignored");
         }
     }
 }
@@ -64,10 +64,10 @@ impl Forwarding for ForwardingService {
         request: Request<Streaming<wire::Batch>>,
     ) -> Result<Response<ProgressStream>, Status> {
         let caller = request.extensions().get::<Caller>();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("the call names no caller"))?;
+        let caller = caller.ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let forwarder = self.0.get();
         let forwarder =
-            forwarder.ok_or_else(|| Status::unavailable("this node has no homes yet"))?;
+            forwarder.ok_or_else(|| Status::unavailable("this node accepts no peer messages yet"))?;
         let caller = caller.clone();
         let answers = forwarder.accept(&caller, request.into_inner().boxed())?;
         Ok(Response::new(answers))
@@ -111,29 +111,29 @@ impl ForwarderState {
 
 /// The status for a caller that was declared dead.
 pub(super) fn over() -> Status {
-    Status::failed_precondition("the caller's run was declared dead")
+    Status::failed_precondition("the calling node was declared dead by the cluster")
 }
 
 // === impl Dispatcher ===
 
 impl Dispatcher {
-    /// Dispatches peer messages until the run ends. This is a separate task, so that a broken stream cannot cancel a
-    /// dispatch halfway.
+    /// Dispatches peer messages until the peer's process ends. This is a separate task, so that a broken stream cannot
+    /// cancel a dispatch halfway.
     async fn run(self, mut batches: mpsc::Receiver<wire::Batch>, shared: Arc<ForwarderState>) {
         let handler = shared.handler.wait().await;
         while let Some(batch) = batches.recv().await {
             shared.table.reaches(batch.table).await;
-            // The table is now at least as new as the sender's, so a run that is missing from it has ended.
+            // The routing table is now at least as new as the sender's, so a sender that is missing from it is dead.
             if shared.table.address(self.from).is_none() {
                 tracing::info!(
                     node = self.from.0,
-                    "refusing peer messages from a run that was declared dead"
+                    "refusing peer messages from a node process that was declared dead"
                 );
                 shared.inboxes.lock().remove(&self.from);
                 return;
             }
             if shared.silent.load(Ordering::SeqCst) {
-                // Its sender will resend it elsewhere.
+                // This node is shutting down. The batch stays unacknowledged, so the sender reroutes it.
                 continue;
             }
             let envelope = self.open(batch, &shared);
@@ -199,7 +199,7 @@ impl Dispatcher {
     }
 }
 
-/// An empty load: the sender already bounds peer messages.
+/// A flow-control cost of zero, because the sending node already limits the peer messages in flight.
 const NO_LOAD: Load = Load {
     stanzas: 0,
     bytes: 0,

@@ -15,7 +15,7 @@ use super::ForwarderState;
 use super::pace::Pacer;
 use super::peer_queue::{PeerQueue, QueueDepth};
 
-/// Backoff after the first failure. It doubles after each further one.
+/// Delay before reconnecting after the first failure. It doubles after each further failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 
 /// Maximum backoff.
@@ -24,18 +24,18 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Interval between samples of the queue's metrics.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The request stream: the batches of a queue.
+/// The gRPC request stream that yields the batches of one peer queue.
 struct Batches {
     queue: Arc<PeerQueue>,
     stream: u64,
     pace: Pacer,
 }
 
-/// Samples of the newest message number, with the time of each.
+/// Samples of a queue's newest sequence number and their times, used to estimate the age of its oldest message.
 #[derive(Default)]
 struct AgeSamples(VecDeque<(u64, Instant)>);
 
-/// Sends what is posted until the queue is closed.
+/// Sends a queue's messages to the peer, and updates the queue's metrics, until the queue is closed.
 pub(super) async fn run(queue: Arc<PeerQueue>, shared: Arc<ForwarderState>) {
     future::join(send(&queue, &shared), watch(&queue)).await;
 }
@@ -75,11 +75,11 @@ async fn connect(queue: &Arc<PeerQueue>, shared: &ForwarderState) -> Status {
     let talk = async {
         let connecting = shared.peers.forward(&queue.address, batches.boxed());
         let mut answers = connecting.await?;
-        let ended = || Status::unavailable("the stream has ended");
+        let ended = || Status::unavailable("the peer closed the forwarding stream");
         let first = answers.try_next().await?.ok_or_else(ended)?;
         if u64::from(first.run) != queue.node.0 {
             return Err(Status::failed_precondition(
-                "the address belongs to a different run",
+                "the peer has restarted, or another node has its address",
             ));
         }
         queue.metrics.connected.increment();
@@ -109,7 +109,7 @@ impl Stream for Batches {
     }
 }
 
-/// Measures the queue until the queue is closed.
+/// Samples the queue's size and age for the metrics, until the queue is closed.
 async fn watch(queue: &PeerQueue) {
     let mut marks = AgeSamples::default();
     while let Some(depth) = queue.depth() {

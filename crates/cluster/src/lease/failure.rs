@@ -1,4 +1,4 @@
-//! Failure detector: the leader declares unresponsive runs dead in the log, and other nodes take over their work.
+//! Failure detector: the leader declares unresponsive nodes dead in the Raft log, and other nodes take over their work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,17 +17,17 @@ use super::{RENEW_INTERVAL, RPC_TIMEOUT, in_time};
 use crate::member::Member;
 use crate::rpc_metrics::Rpc;
 
-/// The voters' replies expire after this time. No voter can restart and register again within it.
+/// How long the voters' confirmation of a node's death stays valid. No voter can restart and register again this fast.
 const INQUIRY_VALIDITY: Duration = Duration::from_secs(1);
 
-/// Consecutive checks that must pick the same run, because nodes notice a partial partition at different times.
+/// Consecutive checks that must pick the same node to evict, as nodes notice a partial partition at different times.
 const REQUIRED_CONFIRMATIONS: u32 = 4;
 
 /// Checks for failed nodes while this node is the leader, until it stops.
 pub(crate) async fn run(member: Arc<Member>) {
     let mut ticks = tokio::time::interval(RENEW_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The partitioned run to evict, and the number of consecutive checks that picked it.
+    // The partly partitioned node to evict, and the number of consecutive checks that picked it.
     let mut found = (None, 0);
     while !member.has_stopped() {
         ticks.tick().await;
@@ -60,8 +60,8 @@ pub(crate) async fn run(member: Arc<Member>) {
     }
 }
 
-/// Declares a run dead if a majority of the voters confirms it. For a partly partitioned run (`is_odd`), the voters
-/// first stop renewing its lease.
+/// Declares a node process dead if a majority of the voters confirms it. For a partly partitioned node (`is_odd`), the
+/// voters first stop renewing its lease.
 async fn end(member: &Member, run: RunId, is_odd: bool) {
     if !is_odd && !inquire(member, run, false).await {
         return;
@@ -73,7 +73,7 @@ async fn end(member: &Member, run: RunId, is_odd: bool) {
     let members = member.table.members();
     let id = members.owner(run).unwrap_or(MemberId(0));
     let address = members.get(id).map(|node| &*node.address);
-    // Only while this node leads: a new leader asks the voters again.
+    // Append only if this node is still the leader, because a new leader must ask the voters again.
     match member.lead(Bytes::from(Command::Down(run).encode())).await {
         Ok(_) => {
             member.metrics.leases.given_up.increment();
@@ -85,7 +85,7 @@ async fn end(member: &Member, run: RunId, is_odd: bool) {
     }
 }
 
-/// Whether a majority of the voters considers a run dead. Returns as soon as that majority has replied.
+/// Whether a majority of the voters considers a node process dead. Returns as soon as that majority has replied.
 async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
     let voters = member.voters();
     let all: BTreeSet<u64> = voters.iter().flatten().copied().collect();
@@ -123,7 +123,7 @@ async fn inquire(member: &Member, run: RunId, give_up: bool) -> bool {
 // === impl Member ===
 
 impl Member {
-    /// Picks a run to evict that a majority reaches but some peers do not.
+    /// Picks a node to evict that a majority can reach but some peers cannot.
     fn partitioned_run(&self, own: RunId) -> Option<RunId> {
         let unreachable = self.leases.unreachable.lock().clone();
         let witness = self.leases.witness.lock();
@@ -139,8 +139,10 @@ impl Member {
     }
 }
 
-/// Picks the run to declare dead, from the runs that each reporter cannot reach. Of two that do not reach each other it is the one
-/// that is still `joining`; then the one that fewer others reach; then the newer one. It is never the leader, `own`.
+/// Picks the node process to declare dead, given the peers that each node reports as unreachable.
+///
+/// Of two nodes that cannot reach each other, it picks the one that is still `joining`; then the one that fewer others
+/// reach; then the newer one. It never picks the leader, `own`.
 fn partitioned_run(
     reports: &BTreeMap<RunId, BTreeSet<RunId>>,
     joining: &BTreeSet<RunId>,
@@ -151,7 +153,7 @@ fn partitioned_run(
         (*run != own, joining.contains(run), missed_by.count(), *run)
     };
     let pairs = reports.iter().flat_map(|(by, whom)| {
-        // A run that no node reaches is left to the timeout. Consider only runs that the leader or a follower
+        // A node that nobody reaches is left to the lease timeout. Consider only nodes that the leader or a follower
         // reaches.
         let is_reached = |run: &&RunId| {
             let mut others = reports.iter().filter(|(other, _)| **other != own);

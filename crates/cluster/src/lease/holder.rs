@@ -21,29 +21,29 @@ use crate::rpc_metrics::Rpc;
 /// The outcome of a renewal request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reply {
-    /// A voter has granted it.
+    /// A voter granted the renewal.
     Granted,
-    /// A learner has answered, which does not count.
+    /// A learner replied, which does not count towards the quorum.
     NoVote,
-    /// The peer has declared this run dead.
+    /// The peer considers this node process dead.
     Refused,
-    /// There was no answer.
+    /// The peer did not reply, or replied with another error.
     Missing,
 }
 
 /// Send times of the newest renewal requests that peers have answered.
 #[derive(Debug, Default)]
 struct RenewalReplies {
-    /// By member, for granted requests.
+    /// For each voter, when the newest request that it granted was sent.
     granted: BTreeMap<u64, Duration>,
-    /// By run, for any reply. A run that never replied counts from the first request.
+    /// For each peer process, when the last answered request was sent, or the first request if it never replied.
     heard: BTreeMap<RunId, Duration>,
-    /// The last reply of each run.
+    /// The last reply from each peer process.
     last: BTreeMap<RunId, Reply>,
 }
 
-/// Renews the lease of the run `own` until that run ends. While it has a receiver, `obstacle` reports why the run
-/// cannot serve yet.
+/// Renews the lease of the node process `own` until it is declared dead. While `obstacle` has a receiver, it reports
+/// why the node cannot serve yet.
 pub(crate) async fn run(
     member: Arc<Member>,
     own: RunId,
@@ -156,7 +156,7 @@ fn majority(voters: &[BTreeSet<u64>], granted: &BTreeMap<u64, Duration>) -> Opti
 // === impl RenewalReplies ===
 
 impl RenewalReplies {
-    /// Forgets removed members and ended runs.
+    /// Discards the replies of removed members and of peer processes that have ended.
     fn retain(&mut self, members: &Members) {
         (self.granted).retain(|id, _| members.get(MemberId(*id)).is_some());
         self.heard.retain(|run, _| members.is_alive(*run));
@@ -173,7 +173,7 @@ impl RenewalReplies {
         }
     }
 
-    /// Whether so many voters refuse this run that the rest are no majority.
+    /// Whether so many voters refuse this node's renewals that the remaining voters are no majority.
     fn is_refused(&self, voters: &[BTreeSet<u64>], members: &Members) -> bool {
         let refuses = |id: &&u64| {
             let run = members.run(MemberId(**id));
@@ -194,8 +194,9 @@ impl RenewalReplies {
         format!("{granted} of {} voters have granted it", all.len())
     }
 
-    /// Names a peer with sessions that is connected to this node in one direction only, or was not tried yet. A peer
-    /// that is silent in both directions may be dead, and is not waited for.
+    /// Describes a peer with sessions that is connected to this node in one direction only, or was not tried yet.
+    ///
+    /// A peer that is silent in both directions may be dead, and is not waited for.
     fn one_way(&self, member: &Member, own: RunId) -> Option<String> {
         let members = member.table.members();
         let mut active = members
@@ -217,7 +218,7 @@ impl RenewalReplies {
         })
     }
 
-    /// The runs that have not replied within [`UNREACHABLE`].
+    /// The peer processes that have not replied within [`UNREACHABLE`].
     fn unreachable(&self, now: Duration) -> BTreeSet<RunId> {
         let silent = self.heard.iter();
         let silent = silent.filter(|(_, last)| now.saturating_sub(**last) >= UNREACHABLE);

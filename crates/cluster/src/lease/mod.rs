@@ -2,7 +2,7 @@
 //!
 //! * [`holder`]: renews this node's right to serve, the [`Lease`](rookery_lifecycle::Lease);
 //! * [`witness`]: grants renewals to other nodes, and tracks how long each has been silent;
-//! * [`failure`]: the leader declares failed runs dead in the log.
+//! * [`failure`]: the leader declares failed node processes (*runs*) dead in the Raft log.
 //!
 //! No node takes over from one that may still be serving. A run is declared dead only when a majority of the voters
 //! has granted it no renewal for longer than a lease lasts, or when its port refuses connections. From then on the
@@ -50,24 +50,24 @@ async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T
 #[derive(Debug, Default)]
 pub(crate) struct Leases {
     witness: Mutex<Witness>,
-    /// This node's run, once it is in the local table. Until then the node grants nothing, because it may have
-    /// forgotten which runs it refused.
+    /// This node's process id, once it is in the local routing table. Until then the node grants no leases, because
+    /// the restart may have erased its record of whom it refused.
     own: Mutex<Option<RunId>>,
-    /// A run of this node that so many voters refuse that it can get no lease again.
+    /// A process of this node that so many voters refuse that it can never get a lease again.
     refused: Mutex<Option<RunId>>,
-    /// Runs that do not answer this node.
+    /// The peer processes that do not answer this node's renewal requests.
     unreachable: Mutex<BTreeSet<RunId>>,
-    /// Signalled when a run calls for the first time. It waits to be called back before it serves.
+    /// Signalled when a peer requests its first renewal. That peer serves only after this node has called it back.
     new_caller: Notify,
 }
 
-/// Starts the task that declares silent runs dead whenever this node leads.
+/// Starts the task that declares unresponsive nodes dead whenever this node is the leader.
 pub(crate) fn detect_failures(member: &Arc<Member>, scope: &TaskScope) -> Result<(), ClusterError> {
     let spawned = scope.spawn("failure detection", failure::run(Arc::clone(member)));
     spawned.map_err(|_| ClusterError::ended())
 }
 
-/// Obtains the first lease of a run that is in this node's table, and keeps renewing it. `None` if the run is declared dead first.
+/// Obtains the first lease of this registered node process, and keeps renewing it. `None` if it is declared dead first.
 ///
 /// It also waits until no peer is connected in one direction only: such a node would be declared dead soon after its first logins.
 pub(crate) async fn acquire(
@@ -84,7 +84,7 @@ pub(crate) async fn acquire(
     scope
         .spawn("lease", holder)
         .map_err(|_| ClusterError::ended())?;
-    // The holder ends with its run.
+    // The renewal task ends, and closes this channel, when this node process is declared dead.
     while changes.changed().await.is_ok() {
         match changes.borrow_and_update().clone() {
             Some(obstacle) => wait.explain(obstacle),
@@ -97,7 +97,7 @@ pub(crate) async fn acquire(
 // === impl Member ===
 
 impl Member {
-    /// Whether a run of this node was declared dead. The voters' refusals show that even if the leader cannot reach this node.
+    /// Whether this node's process was declared dead. The voters' refusals show it even if the leader is unreachable.
     pub(crate) fn is_declared_dead(&self, run: RunId) -> bool {
         self.table.members().is_over(run) || *self.leases.refused.lock() == Some(run)
     }

@@ -39,7 +39,7 @@ impl Leases for Service {
     ) -> Result<Response<RenewResponse>, Status> {
         self.is_meant(&request)?;
         let caller = request.extensions().get::<Caller>().cloned();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("the call names no caller"))?;
+        let caller = caller.ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let run = RunId(caller.run_id);
         let unreachable = request.into_inner().unreachable;
         let unreachable = unreachable.into_iter().map(RunId).collect();
@@ -51,10 +51,10 @@ impl Leases for Service {
         let mut witness = member.leases.witness.lock();
         let is_new = !witness.knows(run);
         if is_over || !witness.renew(run, unreachable, boot_time()) {
-            return Err(Status::aborted("the run was declared dead"));
+            return Err(Status::aborted("lease not renewed: the calling node was declared dead"));
         }
         drop(witness);
-        // Followers exchange no Raft calls, so an address learned from a former leader would stay for ever.
+        // Update the caller's address: followers exchange no Raft calls, so an old address would stay for ever.
         member.peers.learn(caller.member, &caller.address);
         if is_new {
             member.leases.new_caller.notify_one();
@@ -77,7 +77,7 @@ impl Leases for Service {
 // === impl Member ===
 
 impl Member {
-    /// Whether this voter considers a run dead. With `give_up`, it also refuses the run's renewals from now on.
+    /// Whether this voter considers a node process dead. With `give_up`, it also refuses its renewals from now on.
     pub(super) async fn is_gone(&self, run: RunId, give_up: bool) -> bool {
         if !self.votes() || self.leases.own.lock().is_none() {
             return false;
@@ -91,7 +91,7 @@ impl Member {
             let answers = async { !has_asked && self.answers(run).await };
             let (is_refused, answers) = tokio::join!(self.is_refused(run), answers);
             if answers {
-                // It is still catching up with the log.
+                // The node is alive, but has requested no lease yet because it is still catching up with the Raft log.
                 return false;
             }
             refused = is_refused;
@@ -103,9 +103,9 @@ impl Member {
         witness.is_gone(run, refused, boot_time())
     }
 
-    /// Whether the run's last known address refuses connections.
+    /// Whether the last known address of a node process refuses connections, which means that the process has exited.
     async fn is_refused(&self, run: RunId) -> bool {
-        // Not by DNS: a stale answer would show a live node as ended.
+        // Do not resolve the address through DNS: a stale answer would make a live node look dead.
         let known = self.member_and_address(run);
         let Some(socket) = known.and_then(|(_, at)| self.peers.resolver.last_known(&at)) else {
             return false;
@@ -114,7 +114,7 @@ impl Member {
         matches!(connected, Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused)
     }
 
-    /// Whether the run's node replies to a status request.
+    /// Whether the node of this process responds to a status request.
     async fn answers(&self, run: RunId) -> bool {
         let Some((id, address)) = self.member_and_address(run) else {
             return false;
@@ -123,7 +123,7 @@ impl Member {
         matches!(status, Ok(Some(status)) if status.member == id.0)
     }
 
-    /// Member id and address of a run.
+    /// Member id and address of the node that a process belongs to.
     fn member_and_address(&self, run: RunId) -> Option<(MemberId, Arc<str>)> {
         let members = self.table.members();
         let id = members.owner(run)?;

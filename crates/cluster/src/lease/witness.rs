@@ -1,4 +1,4 @@
-//! A voter's record of lease renewals: when each run last renewed, and which runs it refuses.
+//! A voter's record of lease renewals: when each node process last renewed, and which processes the voter refuses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,36 +7,36 @@ use rookery_routing::RunId;
 
 use super::LEASE_DURATION;
 
-/// A run that has not renewed for this long is dead. Longer than the lease that its last renewal may have granted.
+/// A node that has not renewed for this long is dead. Longer than the lease that its last renewal may have granted.
 const DEAD_AFTER: Duration = Duration::from_secs(15);
 
-/// The same limit for a run whose renewals are refused.
+/// Time without a renewal after which a node is dead if this voter refuses its renewals. Just longer than a lease.
 const DEAD_AFTER_REFUSAL: Duration = LEASE_DURATION.saturating_add(Duration::from_millis(500));
 
-/// The same limit for a run whose port refuses connections, as its process has exited. It covers three renewals.
+/// Time without a renewal after which a node is dead if its port refuses connections. Three renewal intervals.
 const DEAD_AFTER_EXIT: Duration = Duration::from_millis(1500);
 
 /// A voter that had no request for this long, not even its own, was frozen and missed renewals.
 const FREEZE_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// The renewals that a voter has seen. All times are boot times.
+/// The lease renewals that a voter has seen. All times are measured since the machine's boot.
 #[derive(Debug)]
 pub(crate) struct Witness {
     /// Since when this node has been running without a freeze.
     began: Duration,
     /// Time of the last request.
     awake: Duration,
-    /// When each run first appeared in this node's table.
+    /// When each node process first appeared in this node's routing table.
     first: BTreeMap<RunId, Duration>,
     heard: BTreeMap<RunId, Renewal>,
     given_up: BTreeSet<RunId>,
 }
 
-/// The last granted renewal of a run.
+/// The last lease renewal granted to a node process.
 #[derive(Debug)]
 struct Renewal {
     at: Duration,
-    /// The peers that the run cannot reach.
+    /// The peers that the renewing node reported as unreachable.
     unreachable: BTreeSet<RunId>,
 }
 
@@ -54,7 +54,7 @@ impl Witness {
         }
     }
 
-    /// Notes the runs that are alive in the table, which starts the grace period of new ones.
+    /// Starts tracking the node processes that are alive in the routing table. This starts a new one's grace period.
     pub(crate) fn see(&mut self, runs: impl Iterator<Item = RunId>, now: Duration) {
         for run in runs {
             self.first.entry(run).or_insert(now);
@@ -77,13 +77,13 @@ impl Witness {
         true
     }
 
-    /// Whether a run has been silent long enough to check its port.
+    /// Whether a node has not renewed for so long that its port should be checked.
     pub(crate) fn is_suspect(&mut self, run: RunId, now: Duration) -> bool {
         self.wake(now);
         self.silence(run, now) >= DEAD_AFTER_EXIT
     }
 
-    /// Whether a run is dead. `refused` means that its port refuses connections.
+    /// Whether a node process is dead. `refused` means that its port refuses connections.
     pub(crate) fn is_gone(&mut self, run: RunId, refused: bool, now: Duration) -> bool {
         self.wake(now);
         let enough = match (refused, self.given_up.contains(&run)) {
@@ -94,17 +94,17 @@ impl Witness {
         self.silence(run, now) >= enough
     }
 
-    /// Refuses all further renewals of a run.
+    /// Refuses all further lease renewals of a node process.
     pub(crate) fn give_up(&mut self, run: RunId) {
         self.given_up.insert(run);
     }
 
-    /// Whether a run has ever asked this voter.
+    /// Whether a node process has ever renewed its lease with this voter.
     pub(crate) fn knows(&self, run: RunId) -> bool {
         self.heard.contains_key(&run)
     }
 
-    /// The unreachable peers that each run has recently reported.
+    /// The unreachable peers that each node has recently reported.
     pub(crate) fn reports(&self, now: Duration) -> impl Iterator<Item = (RunId, &BTreeSet<RunId>)> {
         let recent = self.heard.iter();
         let recent =
@@ -112,7 +112,7 @@ impl Witness {
         recent.map(|(run, heard)| (*run, &heard.unreachable))
     }
 
-    /// Forgets runs that are over.
+    /// Discards the records of node processes that have ended.
     pub(crate) fn retain(&mut self, is_over: impl Fn(RunId) -> bool) {
         self.first.retain(|run, _| !is_over(*run));
         self.heard.retain(|run, _| !is_over(*run));
@@ -127,8 +127,8 @@ impl Witness {
         self.awake = now;
     }
 
-    /// How long a run has been silent, counted from this voter's start at most: it may have granted a lease just
-    /// before.
+    /// How long a node has not renewed its lease. Counted from this voter's start at the earliest, because the voter
+    /// may have granted a lease just before it restarted.
     fn silence(&self, run: RunId, now: Duration) -> Duration {
         let first = || self.first.get(&run).copied().unwrap_or(now);
         let last = self.heard.get(&run).map_or_else(first, |heard| heard.at);

@@ -18,8 +18,10 @@ use super::{Group, Raft};
 /// sees the leader before it checks its election timer.
 const MAX_CONCURRENT_APPENDS: usize = 2;
 
-/// The same limit for heartbeats. They are small, and each must be seen at once: nothing is answered during a snapshot
-/// installation, and without them this node would start an election.
+/// Maximum number of heartbeats inside openraft.
+///
+/// They are small, and openraft must see each at once: it answers nothing while it installs a snapshot, and without
+/// heartbeats this node would start an election.
 const MAX_CONCURRENT_HEARTBEATS: usize = 256;
 
 /// Passes the leader's requests to openraft.
@@ -56,7 +58,7 @@ impl AppendLimiter {
         let taking = async move {
             let taken = raft.append_entries(message).await;
             drop(turn);
-            // The leader may have given up.
+            // Sending fails if the leader has cancelled the call.
             drop(answer.send(taken));
         };
         let spawned = self.scope.spawn("entries of the log", taking);

@@ -31,8 +31,10 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Writes a snapshot to disk, and returns it with the sender's vote. The next one waits until this one is dropped,
-    /// because openraft keeps installing it when the sender times out and resends.
+    /// Writes a received snapshot to disk, and returns it with the sender's vote.
+    ///
+    /// The next snapshot waits until this one is dropped, because openraft keeps installing it when the sender times
+    /// out and resends.
     pub(crate) async fn take(
         &self,
         mut chunks: impl Stream<Item = Result<SnapshotChunk, Status>> + Unpin,

@@ -22,7 +22,7 @@ use super::{
     Entry, Group, LogId, SnapshotFile, SnapshotMeta, StorageError, StoredMembership, message,
 };
 
-/// The events of an applied entry.
+/// The routing events that one applied Raft log entry caused.
 #[derive(Debug)]
 pub struct AppliedEntry {
     /// The index of the entry.
@@ -76,7 +76,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// Checks that no entries were purged beyond the snapshot.
+    /// Checks that the Raft log has not purged entries that the restored snapshot lacks.
     pub(crate) fn before(self, log: &Log, directory: &Path) -> Result<Self, FileError> {
         if log.purged() > self.last {
             return Err(FileError::Lost(directory.display().to_string()));
@@ -244,7 +244,7 @@ impl RaftStateMachine<Group> for Machine {
 impl RaftSnapshotBuilder<Group> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Group>, StorageError> {
         let failed = |error: FileError| StorageIOError::write_snapshot(None, AnyError::new(&error));
-        let stopped = || StorageIOError::write_snapshot(None, AnyError::error("built already"));
+        let stopped = || StorageIOError::write_snapshot(None, AnyError::error("snapshot built twice, or aborted"));
         let snapshot = self.snapshot.take().ok_or_else(stopped)?;
         let done = Metrics::time(&self.duration);
         let (header, directory) = (self.header.clone(), self.directory.clone());

@@ -9,7 +9,7 @@ use super::{Address, Command, Entry, LogId, Membership, Vote};
 
 /// A message lacks a required field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the message has no {0}")]
+#[error("the Raft message lacks the required field {0}")]
 pub(crate) struct MissingField(pub(crate) &'static str);
 
 pub(crate) fn vote(vote: &Vote) -> wire::Vote {

@@ -26,7 +26,7 @@ use rookery_routing::Answer;
 use tokio::sync::OwnedMutexGuard;
 
 openraft::declare_raft_types!(
-    /// The types of the group.
+    /// The type configuration of the cluster's Raft group.
     pub(crate) Group:
         D = Command,
         R = Option<Answer>,
@@ -35,15 +35,15 @@ openraft::declare_raft_types!(
         SnapshotData = SnapshotFile,
 );
 
-/// A command of the routing table, as its bytes: made once by the proposer, and read where it is applied.
+/// A routing table command in encoded form. The proposer encodes it once, and each node decodes it to apply it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Command(pub(crate) Bytes);
 
-/// Where a node is reached: `host:port`.
+/// A node's advertised address, as `host:port`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Address(pub(crate) String);
 
-/// A table on disk, as frames with their lengths before them.
+/// A snapshot of the routing table on disk, as length-prefixed frames.
 #[derive(Debug)]
 pub(crate) struct SnapshotFile {
     pub(crate) path: PathBuf,

@@ -23,13 +23,13 @@ pub(crate) enum FileError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The file.
+        /// Path of the file or directory that could not be accessed.
         path: String,
         /// The I/O error.
         source: io::Error,
     },
     /// The file is truncated or corrupt.
-    #[error("{0} is damaged")]
+    #[error("the Raft snapshot {0} is damaged")]
     Damaged(String),
     /// The snapshot is missing, and the log has been purged.
     #[error("the snapshot in {0} is missing: remove the directory to join as a new member")]
@@ -74,7 +74,7 @@ impl Reader {
         }
     }
 
-    /// The next frame, until there is none.
+    /// Reads the next frame of the routing table; `None` at the end of the snapshot.
     pub(crate) fn frame(&mut self) -> Result<Option<Bytes>, FileError> {
         match self.chunk()? {
             Chunk::Frame(frame) => {
@@ -154,7 +154,7 @@ impl Writer {
     }
 }
 
-/// Writes a snapshot, which is the newest from then on.
+/// Writes a snapshot file, and deletes older snapshots.
 pub(crate) fn write(
     directory: &Path,
     header: &SnapshotHeader,

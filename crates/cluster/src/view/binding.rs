@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rookery_delivery::{SessionId, SessionKey};
 use tokio::sync::oneshot;
 
-/// This node's pending binds. The number of binding clients bounds them.
+/// This node's resource binds that wait for another session to stop. There is at most one per connecting client.
 #[derive(Debug, Default)]
 pub(super) struct PendingBinds(Mutex<BTreeMap<SessionId, PendingBind>>);
 

@@ -23,7 +23,7 @@ const MAX_ROUNDS: usize = 5;
 pub struct DrainOutcome {
     /// Sessions that moved to other nodes.
     pub gone: usize,
-    /// Sessions that are still here.
+    /// Sessions that remain on this node.
     pub left: usize,
 }
 
@@ -81,11 +81,11 @@ impl PeerSessions {
     pub async fn until_draining(&self, is_draining: bool) {
         let mut standing = self.view.standing.subscribe();
         let changed = standing.wait_for(|now| (*now == MemberState::Draining) == is_draining);
-        // Its sender lives as long as this.
+        // This cannot fail: the view, which `self` holds, owns the channel's sender.
         drop(changed.await);
     }
 
-    /// Whether all messages to other nodes are settled.
+    /// Whether the other nodes have acknowledged all messages that this node queued for them.
     pub fn is_quiet(&self) -> bool {
         self.view.forwarder.are_empty()
     }
@@ -105,7 +105,7 @@ impl PeerSessions {
 }
 
 impl ClusterView {
-    /// The other nodes whose runs have not ended, whether they serve or not.
+    /// The other nodes that are alive, whether they serve or not.
     pub(super) fn alive_peers(&self) -> Vec<NodeId> {
         let members = self.table.members();
         let others = members.iter().filter(|(id, _)| *id != self.own);

@@ -14,12 +14,12 @@ use tokio::time::sleep;
 use super::{ClusterView, node_id};
 use crate::raft::machine::AppliedEntry;
 
-/// Pause after sweeping a part of the table with dead sessions. Their accounts are loaded from the store, which other
-/// work needs too.
+/// Pause after removing dead nodes' sessions from one part of the routing table. Announcing their departure loads
+/// their accounts from the store, and the pause leaves store capacity for other work.
 const SWEEP_PAUSE: Duration = Duration::from_millis(2);
 
 impl ClusterView {
-    /// Follows the log until the node is stopped.
+    /// Processes the events of applied Raft log entries until the node is stopped.
     pub(super) async fn follow(
         self: Arc<Self>,
         mut events: mpsc::Receiver<AppliedEntry>,
@@ -29,7 +29,8 @@ impl ClusterView {
         // Catch up on changes from before this task started.
         self.publish_own_state();
         if !self.others().is_empty() {
-            // The serving nodes have announced these sessions. This one would do so again when the next node goes down.
+            // Silently drop sessions of nodes that died earlier: the serving nodes have announced their departure, and
+            // this node would announce it again when the next node goes down.
             (0..Table::PARTS).for_each(|part| drop(self.table.sweep(part)));
         }
         // The next part of the table to sweep, and the delay before it.
@@ -56,8 +57,8 @@ impl ClusterView {
         }
     }
 
-    /// Frees the routes of ended runs in one part of the table. Returns the sessions whose departure this node must
-    /// announce. Exactly one node announces each, wherever its client is now.
+    /// Frees the routes of dead nodes in one part of the routing table, and returns the sessions whose departure this
+    /// node must announce. Exactly one node announces each, wherever its client is now.
     fn sweep(&self, part: usize) -> Vec<Jid> {
         let over = self.table.sweep(part).into_iter();
         if part == 0 {
@@ -114,7 +115,7 @@ impl ClusterView {
                 let unsettled = self.forwarder.close(node_id(run));
                 if !unsettled.is_empty() {
                     let messages = unsettled.len();
-                    tracing::info!(%run, messages, "node is down; rerouting its unsettled peer messages");
+                    tracing::info!(%run, messages, "node is down; rerouting its unacknowledged peer messages");
                 }
                 homes.fell(node_id(run), unsettled).await;
                 services.nodes_changed();
@@ -159,7 +160,7 @@ impl ClusterView {
         }
     }
 
-    /// Handles the move of a session to the run `to`.
+    /// Handles the committed move of a session to the node process `to`.
     async fn entrusted(&self, session: SessionKey, to: RunId, homes: &dyn ClusterHandler) {
         if to != self.run {
             return homes.left(session).await;
@@ -167,7 +168,7 @@ impl ClusterView {
         let id = session.id;
         if let Some(written) = self.exit.arriving.get(id) {
             homes.arrived(session, written).await;
-            // Only now, because a stopping node waits for this entry to disappear.
+            // Remove the saved session only after the home has it, because a stopping node waits for the removal.
             return self.exit.arriving.forget(id);
         }
         // The sending node took too long to commit the move.
@@ -175,7 +176,7 @@ impl ClusterView {
         self.released(&session);
     }
 
-    /// Completes the binds that waited for a session of an ended run.
+    /// Completes the binds that waited for a session on a node that is now dead.
     fn decide_all(&self) {
         for waiting in self.binding.all() {
             let resource = waiting.jid.resource().unwrap_or_default();

@@ -29,11 +29,11 @@ const BIND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(15);
 /// What happens when a client asks for a resource that another session has (RFC 6120 §7.7.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConflictPolicy {
-    /// The old session ends.
+    /// The old session is closed, and the new session gets the resource.
     Displace,
-    /// The new one is refused.
+    /// The new session's bind is refused with a conflict error.
     Refuse,
-    /// The new one gets another resource.
+    /// The new session gets a random resource instead.
     Rename,
 }
 
@@ -65,7 +65,7 @@ impl ClusterHomes {
         }
     }
 
-    /// Obtains the resource through the log, then binds it at the home.
+    /// Claims the resource through the Raft log, then binds it at the account's home.
     async fn granted(&self, mut request: BindRequest) -> Result<BoundResource, StanzaError> {
         let key = self.grant(&request).await?;
         let resource = key.jid.resource().unwrap_or_default();
@@ -85,7 +85,7 @@ impl ClusterHomes {
     async fn grant(&self, request: &BindRequest) -> Result<SessionKey, StanzaError> {
         let id = request.session;
         let mut jid = match request.resource.as_deref() {
-            // §7.7.2.1: of zero length, or against the rules of RFC 7622.
+            // RFC 6120 §7.7.2.1: a resource that is empty or violates RFC 7622 is a bad request.
             Some(resource) => (request.account.with_resource(resource))
                 .map_err(|_| StanzaError::from(Condition::BadRequest))?,
             None => random(&request.account)?,
@@ -109,10 +109,10 @@ impl ClusterHomes {
                 }
                 Ok(it @ (Outcome::Pending(_) | Outcome::Conflict(_))) => {
                     if let Outcome::Pending(_) = it {
-                        // The bind may have timed out for the client.
+                        // The bind may have timed out for the client, so withdraw the claim.
                         self.give_back(&key);
                     }
-                    // §7.7.2.2
+                    // RFC 6120 §7.7.2.2: another session keeps the resource.
                     return Err(StanzaError::new(Condition::Conflict).with_type(ErrorType::Modify));
                 }
                 Ok(_) => return Err(Condition::ResourceConstraint.into()), // §7.6.2.1
@@ -122,7 +122,7 @@ impl ClusterHomes {
                         %error,
                         "resource binding failed: the cluster did not commit it"
                     );
-                    // It may be in the log all the same.
+                    // The bind may have been committed despite the error, so release the resource.
                     self.give_back(&key);
                     return Err(Condition::ResourceConstraint.into());
                 }
@@ -200,7 +200,7 @@ impl Homes for ClusterHomes {
             if let Ok(Ok(bound)) = tokio::time::timeout(BIND_TIMEOUT, answered).await {
                 return bound;
             }
-            // A late grant is released again, and no longer displaces another session.
+            // Cancel the pending bind, so that a late grant is released again and displaces no other session.
             view.binding.forget(session);
             Err(busy())
         }

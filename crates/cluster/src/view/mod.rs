@@ -39,16 +39,16 @@ pub use homes::{ClusterHomes, ConflictPolicy};
 pub use peer_sessions::PeerSessions;
 pub use service::SessionsService;
 
-/// The parts from which a run builds its [`ClusterView`].
+/// The parts from which a node builds its [`ClusterView`].
 #[derive(Debug)]
 pub struct ViewParts {
-    /// The node.
+    /// This node's member id.
     pub member: MemberId,
-    /// The run.
+    /// The id under which this node process is registered in the cluster.
     pub run: RunId,
-    /// The base of home epochs, which exceeds those of any earlier cluster in the same store.
+    /// The base of the homes' fencing tokens. It exceeds those of any earlier cluster in the same store.
     pub first_epoch: u64,
-    /// Its routing table.
+    /// This node's copy of the routing table.
     pub table: Arc<Table>,
     /// The queues for peer messages.
     pub forwarder: Forwarder,
@@ -79,7 +79,7 @@ pub struct ClusterView {
 // === impl ClusterView ===
 
 impl ClusterView {
-    /// Creates the view of a run.
+    /// Creates this node's view of the cluster.
     pub fn new(run: ViewParts) -> Arc<Self> {
         run.table.belong_to(run.member);
         Arc::new(Self {

@@ -42,7 +42,7 @@ pub struct PeerSessions {
 // === impl PeerSessions ===
 
 impl PeerSessions {
-    /// Creates it from a node's cluster view.
+    /// Creates the session transfer handle from a node's cluster view.
     pub fn new(view: Arc<ClusterView>) -> Self {
         Self { view }
     }
@@ -52,7 +52,7 @@ impl PeerSessions {
         self.view.others().is_empty()
     }
 
-    /// Relays a client's request to the run that hosts its HTTP session; `None` if that run is unreachable.
+    /// Relays a client's request to the node that hosts its HTTP session; `None` if that node is unreachable.
     pub async fn relay(&self, run: NodeId, request: Bytes) -> Option<Bytes> {
         let members = self.view.table.members();
         let id = members.owner(run_of(run)?)?;
@@ -70,7 +70,7 @@ impl PeerSessions {
         self.view.exit.open_http(over_http);
     }
 
-    /// This node, as the others know it.
+    /// The id by which the other nodes know this node.
     pub fn own(&self) -> NodeId {
         self.view.own()
     }
@@ -160,12 +160,12 @@ impl PeerSessions {
             written,
         };
         let address = address.ok_or(MoveError::Stays)?;
-        // The session's home is paused meanwhile, so a node that has exited must not cost the timeout of the call.
+        // The session's home is paused during the call, so stop waiting as soon as the target node is declared dead.
         let ended = async {
             while table.members().is_alive(run) {
                 sleep(RETRY_INTERVAL).await;
             }
-            Err(Status::unavailable("its run has ended"))
+            Err(Status::unavailable("the target node was declared dead"))
         };
         let taken = select(peers.take(member, &address, request), Box::pin(ended));
         if let (Err(status), _) = taken.await.factor_first() {
@@ -185,7 +185,7 @@ impl PeerSessions {
                 Ok(_) | Err(ChangeError::Refused(_) | ChangeError::Stopped) => {
                     return Err(MoveError::Stays);
                 }
-                // It may be in the log all the same.
+                // The move may have been committed despite the error, so retry until the result is known.
                 Err(ChangeError::Unknown(_)) => sleep(RETRY_INTERVAL).await,
             }
         }
@@ -252,7 +252,7 @@ impl Peers for PeerSessions {
             let outcome = proposals.change(change).await;
             if let Err(error) = &outcome {
                 tracing::warn!(session = %session.jid, %error, "cannot register a restored session with the cluster");
-                // It may be in the log all the same.
+                // The bind may have been committed despite the error, so release the resource.
                 proposals.tell(Change::Unbind(named));
             }
             matches!(outcome, Ok(Outcome::Done))

@@ -35,9 +35,9 @@ const MAX_CONCURRENT_MOVES: usize = 256;
 label! {
     /// The result of moving a session for rebalancing.
     pub(crate) enum MoveOutcome("outcome") {
-        /// It moved.
+        /// The session moved to another node.
         Moved = "moved",
-        /// It has stayed, or had ended.
+        /// The session stayed on this node, or had already ended.
         Stayed = "stayed",
     }
 }
@@ -65,7 +65,7 @@ struct RebalanceParameters {
     age: Duration,
 }
 
-/// A stream and its target node.
+/// A session to move, as account and stream id, and its target node.
 type Move = ((BareJid, Box<str>), NodeId);
 
 // === impl Metrics ===
@@ -93,7 +93,7 @@ impl Rebalancing {
         let RebalanceRequest { rate, age } = request;
         let pause = Duration::from_secs(1).checked_div(rate.min(MAX_RATE));
         let age = Duration::from_secs(age.into());
-        // A placeholder until the surplus is counted.
+        // Report one session left until the surplus is counted, so that rebalancing does not look finished.
         self.left.store(rate.min(1).into(), Ordering::Relaxed);
         self.pace
             .send_replace(pause.map(|pause| RebalanceParameters { pause, age }));
@@ -175,7 +175,7 @@ impl PeerSessions {
         let members = self.view.table.members();
         let member = members.get(id);
         let address = member.map(|member| Arc::clone(&member.address));
-        let address = address.ok_or_else(|| Status::not_found("there is no such node"))?;
+        let address = address.ok_or_else(|| Status::not_found("cannot rebalance: the cluster has no such node"))?;
         let told = self.view.peers.rebalance(id, &address, request).await;
         told.map_err(|status| match status.code() {
             Code::Unimplemented => {

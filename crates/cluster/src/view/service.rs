@@ -30,20 +30,20 @@ impl SessionsService {
     /// Registers this node's sessions.
     pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("the local sessions were registered twice");
+            tracing::error!("bug: the local sessions were registered twice; the second registration is ignored");
         }
     }
 
     /// Registers this node's HTTP sessions.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
         if self.over_http.set(over_http).is_err() {
-            tracing::error!("the HTTP sessions were registered twice");
+            tracing::error!("bug: the HTTP sessions were registered twice; the second registration is ignored");
         }
     }
 }
 
 impl SessionsService {
-    /// Transfers a session to the run `to`, which has asked for it.
+    /// Transfers a session to the node process `to`, which has requested it.
     ///
     /// # Errors
     /// When this node cannot host sessions yet, or the request is invalid.
@@ -89,7 +89,7 @@ impl SessionsService {
 impl Sessions for SessionsService {
     async fn give(&self, request: Request<GiveRequest>) -> Result<Response<GiveResponse>, Status> {
         let caller = request.extensions().get::<Caller>();
-        let to = caller.ok_or_else(|| Status::unauthenticated("the call names no caller"))?;
+        let to = caller.ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let to = to.run_id;
         Self::give(self, to, request.into_inner())
             .await
@@ -120,5 +120,5 @@ impl Sessions for SessionsService {
 }
 
 fn not_yet() -> Status {
-    Status::unavailable("this node has no sessions yet")
+    Status::unavailable("this node is still starting and cannot host sessions yet")
 }

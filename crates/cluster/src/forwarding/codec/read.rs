@@ -32,11 +32,11 @@ const NO_LIMITS: Limits = Limits {
 /// A decoded peer message.
 #[derive(Debug)]
 pub struct DecodedMessage {
-    /// The content.
+    /// The message from the other node.
     pub message: PeerMessage,
-    /// Whether the sender waits for it to be settled.
+    /// Whether the sender waits until the message is delivered, stored or bounced.
     pub is_awaited: bool,
-    /// When the server read the input that caused it.
+    /// When the sending node read the input that caused this message.
     pub since: Instant,
 }
 
@@ -295,7 +295,7 @@ fn state(active: bool) -> ClientState {
     }
 }
 
-/// Maps a reason that only a later version knows to an internal error.
+/// Decodes the reason for closing a session. A reason that only a later version knows becomes an internal error.
 fn close(why: i32) -> Close {
     match wire::Close::try_from(why) {
         Ok(wire::Close::Conflict) => Close::Conflict,

@@ -20,7 +20,7 @@ use wire::to_session::Said as ToSessionEvent;
 /// Size of the buffers that a batch is encoded into.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// The ingress id of each stanza; empty if none has one.
+/// Encodes the deduplication id of each stanza in a batch; empty if no stanza has one.
 fn ingress_of(batch: &[ClientStanza]) -> Vec<wire::IngressId> {
     let ids = batch.iter().map(|sent| sent.ingress.map(encode_ingress));
     if ids.clone().all(|id| id.is_none()) {

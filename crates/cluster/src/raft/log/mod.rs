@@ -1,4 +1,4 @@
-//! Votes and entries on disk.
+//! The Raft log on disk: this node's votes and entries.
 //!
 //! The log is a sequence of append-only files called *segments*. A record is an entry, a vote, a truncation, a purge
 //! or a commit index. The resulting state is also held in memory. Records that arrive while the disk is busy are
@@ -45,13 +45,13 @@ pub(crate) struct LogContents {
     entries: BTreeMap<u64, Entry>,
 }
 
-/// Why a log cannot be opened.
+/// Why the Raft log cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LogError {
     /// A file cannot be read or written.
     #[error("{path}: {source}")]
     Io {
-        /// The file.
+        /// Path of the file or directory that could not be accessed.
         path: String,
         /// The I/O error.
         source: io::Error,
@@ -62,9 +62,9 @@ pub(crate) enum LogError {
          directory to join as a new member"
     )]
     Damaged {
-        /// The file.
+        /// Path of the damaged segment file.
         path: String,
-        /// The byte offset.
+        /// Byte offset of the damaged record in the file.
         at: u64,
     },
 }
@@ -72,7 +72,7 @@ pub(crate) enum LogError {
 // === impl Log ===
 
 impl Log {
-    /// Opens the log in this directory, which exists.
+    /// Opens the Raft log in an existing directory.
     pub(crate) fn open(directory: &Path, metrics: &Metrics) -> Result<Self, LogError> {
         let mut held = LogContents::default();
         let segments = segment::read_all(directory, |record| held.take(record))?;
@@ -174,7 +174,7 @@ impl RaftLogStorage<Group> for Log {
         Ok(self.held.lock().vote)
     }
 
-    /// Not synced: a node that has forgotten what was committed learns it from the next leader.
+    /// Saves the commit index without a sync: a node that loses it learns it again from the next leader.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let records = committed.map(Record::Committed).into_iter().collect();
         let added = self.add(records, Completion::Unsynced).await;
@@ -210,7 +210,7 @@ impl RaftLogStorage<Group> for Log {
     }
 }
 
-/// About how many bytes an entry has. Those that change the group are few and short.
+/// Estimated size of an entry in bytes. Membership entries count as 0, because they are few and short.
 fn size(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(Command(bytes)) => bytes.len(),
@@ -243,7 +243,7 @@ impl LogContents {
         self.committed = self.committed.min(last.or(self.purged));
     }
 
-    /// The records that a new segment begins with, so that older ones can go.
+    /// The records that start a new segment. They repeat the current state, so that older segments can be deleted.
     fn beginning(&self) -> Vec<Record> {
         let vote = self.vote.map(Record::Vote);
         let purged = self.purged.map(Record::Purged);

@@ -6,18 +6,18 @@ use rookery_wire::raft as wire;
 
 use crate::raft::{Entry, LogId, Vote, message};
 
-/// One record.
+/// One record in a segment file of the Raft log.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Record {
     /// The vote that the node has given.
     Vote(Vote),
-    /// An entry.
+    /// An entry appended to the Raft log.
     Entry(Entry),
     /// The entries from this index on are deleted.
     Truncated(u64),
-    /// The entries up to this one are not needed.
+    /// The entries up to this id are covered by a snapshot, and are purged.
     Purged(LogId),
-    /// The entries up to this one are committed.
+    /// The entries up to this id are committed.
     Committed(LogId),
 }
 
@@ -41,7 +41,7 @@ enum KindMessage {
     Committed(wire::LogId),
 }
 
-/// Bytes before the message: its length and its checksum.
+/// Size of a record's header: the length and the checksum of its protobuf message.
 pub(crate) const HEADER_BYTES: usize = 8;
 
 /// Maximum size of a record.

@@ -9,16 +9,16 @@ use bytes::{Buf, Bytes};
 use super::LogError;
 use super::record::{HEADER_BYTES, Record};
 
-/// A file of the log.
+/// One append-only file of the Raft log.
 #[derive(Debug)]
 pub(crate) struct Segment {
-    /// The file.
+    /// Path of the segment file.
     pub(crate) path: PathBuf,
-    /// Its number.
+    /// Sequence number of the segment, which is also its file name.
     pub(crate) number: u64,
-    /// The highest index of an entry in it.
+    /// The highest Raft log index in the segment.
     pub(crate) last: u64,
-    /// Its length in bytes.
+    /// Length of the segment's intact records, in bytes.
     pub(crate) length: u64,
 }
 
@@ -35,7 +35,7 @@ impl Segment {
         }
     }
 
-    /// Opens it for appending, and syncs its directory entry.
+    /// Opens the segment file for appending, and syncs its directory entry.
     pub(crate) fn open(&self) -> Result<File, LogError> {
         let open = || {
             let file = OpenOptions::new()

@@ -1,4 +1,4 @@
-//! The thread that writes and syncs.
+//! The thread that writes and syncs the Raft log.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -23,27 +23,27 @@ const MAX_QUEUED_WRITES: usize = 256;
 /// Size at which a new segment is started.
 const SEGMENT_BYTES: u64 = 16 << 20;
 
-/// A queued write.
+/// Encoded records that are queued for the Raft log's writer thread.
 pub(crate) struct Job {
     bytes: Vec<u8>,
-    /// The highest index of an entry in it.
+    /// The highest Raft log index among the records.
     last: Option<u64>,
-    /// Entries up to here are not needed.
+    /// The index up to which the records purge the Raft log.
     purged: Option<u64>,
     done: Completion,
 }
 
 /// How the completion of a write is reported.
 pub(crate) enum Completion {
-    /// Not reported; the write needs no sync.
+    /// Completion is not reported, and the write needs no sync.
     Unsynced,
-    /// Through openraft's callback.
+    /// Completion is reported through openraft's callback.
     Flushed(LogFlushed<Group>),
-    /// To a waiting caller.
+    /// Completion is reported to a caller that waits on this channel.
     Waiting(oneshot::Sender<io::Result<()>>),
 }
 
-/// The thread, which ends when this is dropped.
+/// Handle of the thread that writes the Raft log. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Writer {
     jobs: Option<mpsc::Sender<Job>>,
@@ -54,7 +54,7 @@ pub(crate) struct Writer {
 struct WriterThread {
     directory: PathBuf,
     file: File,
-    /// The newest is the last.
+    /// The segment files, oldest first.
     segments: Vec<Segment>,
     held: Arc<Mutex<LogContents>>,
     purged: u64,
@@ -152,7 +152,7 @@ impl Drop for Writer {
 
 /// The error of a log whose thread has ended.
 pub(crate) fn stopped() -> io::Error {
-    io::Error::other("the log is closed")
+    io::Error::other("cannot write the Raft log: its writer thread has stopped")
 }
 
 // === impl WriterThread ===
@@ -201,13 +201,13 @@ impl WriterThread {
         self.rotate()
     }
 
-    /// Begins a new segment after a long one, and removes those whose entries are not needed.
+    /// Starts a new segment if the newest is full, and deletes old segments whose entries are all purged.
     fn rotate(&mut self) -> io::Result<()> {
         let Some(newest) = self.segments.last() else {
             return Ok(());
         };
         if newest.length >= SEGMENT_BYTES {
-            // Its last records may be unsynced, and every segment but the newest must be complete.
+            // Sync the full segment first: every segment but the newest must be complete on disk.
             self.file.sync_data()?;
             let mut next = Segment::new(&self.directory, newest.number + 1);
             let mut bytes = Vec::new();
