@@ -114,10 +114,10 @@ impl Answer {
         AnswerMessage { kind: Some(kind) }.encode_to_vec()
     }
 
-    /// Reads an answer.
+    /// Decodes the leader's answer to a command.
     ///
     /// # Errors
-    /// When the bytes are no answer that this node knows.
+    /// When the bytes are damaged, or hold a kind of answer that this node does not know.
     pub fn decode(bytes: &[u8]) -> Result<Self, EntryError> {
         let unknown = EntryError::Field("unknown kind of answer");
         Ok(match AnswerMessage::decode(bytes)?.kind.ok_or(unknown)? {

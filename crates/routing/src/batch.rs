@@ -11,7 +11,7 @@ use crate::members::{Members, RunId};
 use crate::sessions::{MAX_SESSIONS_OF_ACCOUNT, Route, RouteList, SessionRef};
 use crate::table::Table;
 
-/// Applies one run's changes to the table.
+/// Applies a batch of changes, proposed by one node process, to the routing table.
 pub(crate) struct BatchApplier<'a> {
     table: &'a Table,
     members: &'a Members,
@@ -23,7 +23,7 @@ pub(crate) struct BatchApplier<'a> {
 // === impl BatchApplier ===
 
 impl<'a> BatchApplier<'a> {
-    /// Starts the batch of the run `by` in the log entry at `index`.
+    /// Starts applying the batch that the node process `by` proposed in the Raft log entry at `index`.
     pub(crate) fn new(
         table: &'a Table,
         members: &'a Members,
@@ -117,7 +117,7 @@ impl<'a> BatchApplier<'a> {
             session,
             to: custodian,
         });
-        // Repeat the event: the session may have moved before it was asked to stop.
+        // Repeat the displacement event for the new node: the session may have moved before it was asked to stop.
         if let (Some(owner), Some(by)) = (owner, waiting) {
             self.events.push(Event::Displaced {
                 account,
@@ -283,7 +283,7 @@ fn bind(
         Some(owner) if waiting == Some(place) => (Outcome::Pending(owner), Vec::new()),
         Some(owner) if conflict == OnConflict::Yield => (Outcome::Conflict(owner), Vec::new()),
         Some(owner) => {
-            // Only the latest request waits.
+            // Only the latest bind waits for the resource, so remove the session that was waiting before.
             routes.retain(|route| Some(route.place) != waiting || route.resource != resource);
             routes.push(route);
             let overtaken = waiting.map(|session| Event::Overtaken {

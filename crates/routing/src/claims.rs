@@ -15,15 +15,15 @@ const PARTS: usize = 64;
 /// The ownership record of a room.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// The run that hosts it.
+    /// The node process that hosts the room.
     pub owner: RunId,
-    /// The run that takes over if the owner ends.
+    /// The node process that takes over the room if the owner goes down.
     pub standby: Option<RunId>,
-    /// Log index at which the owner got the room. It fences writes of earlier owners.
+    /// Raft log index at which the owner got the room. It is a fencing token against writes of earlier owners.
     pub epoch: u64,
 }
 
-/// All rooms, in parts that a snapshot shares.
+/// The owners of all rooms, in copy-on-write partitions that snapshots share.
 #[derive(Debug)]
 pub(crate) struct Rooms {
     parts: Box<[RwLock<Arc<Part>>]>,
@@ -32,7 +32,7 @@ pub(crate) struct Rooms {
 /// One partition of the rooms.
 pub(crate) type Part = HashMap<Box<str>, Room>;
 
-/// The streams of components by their domains, each in the order in which they connected.
+/// For each component domain, the component's streams in the order in which they connected.
 pub type Components = BTreeMap<Box<str>, Vec<SessionRef>>;
 
 // === impl Rooms ===
@@ -63,7 +63,7 @@ impl Rooms {
         Arc::make_mut(&mut part).remove(room.as_str());
     }
 
-    /// Removes and returns the rooms of ended runs.
+    /// Removes and returns the rooms whose owning node process has ended.
     pub(crate) fn sweep(&self, members: &Members) -> Vec<(BareJid, Room)> {
         let mut swept = Vec::new();
         for part in &self.parts {

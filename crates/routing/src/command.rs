@@ -8,58 +8,58 @@ use rookery_stanza::BareJid;
 use crate::members::{MemberId, RunId, VersionRange};
 use crate::sessions::SessionRef;
 
-/// One entry of the log.
+/// A command that changes the routing table. Each is one entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Founds a cluster, with this node as member 1. A second founder is refused.
     Found {
         /// A random number that the node has persisted. It makes the command idempotent.
         admission: u64,
-        /// Its advertised address.
+        /// The founding node's advertised address.
         address: Arc<str>,
-        /// The versions that it supports.
+        /// The protocol versions that the founding node supports.
         versions: VersionRange,
     },
     /// Assigns a member id to a new node. A retry with the same `admission` gets the same id.
     Admit {
-        /// A random number that the node has persisted.
+        /// A random number that the new node has persisted. It identifies retries of this command.
         admission: u64,
-        /// Its advertised address.
+        /// The new node's advertised address.
         address: Arc<str>,
-        /// The versions that it supports.
+        /// The protocol versions that the new node supports.
         versions: VersionRange,
     },
-    /// Starts a new run of a node, which ends its previous one. A retry with the same `nonce` gets the same run.
+    /// Registers a new process of a node, which ends its previous one. A retry with the same `nonce` gets the same id.
     Register {
-        /// The node.
+        /// The member id of the node that has started.
         member: MemberId,
-        /// A random number that the process chose.
+        /// A random number that the process chose. It identifies retries of this command.
         nonce: u64,
-        /// Its advertised address.
+        /// The node's current advertised address.
         address: Arc<str>,
-        /// The versions that it supports.
+        /// The protocol versions that the node supports.
         versions: VersionRange,
     },
     /// The node starts accepting new sessions and homes.
     Serve(MemberId),
     /// The node stops accepting new sessions and homes.
     Drain(MemberId),
-    /// The run has ended, which frees its sessions and rooms.
+    /// Declares a node process dead, which frees its sessions and rooms.
     Down(RunId),
     /// Removes the node from the cluster.
     Remove(MemberId),
     /// Activates this version of the log, wire and snapshot formats.
     Finalize(u32),
-    /// A run's changes, applied in order.
+    /// Changes proposed by one node process, applied in order.
     Batch {
-        /// The run.
+        /// The node process that proposes the changes.
         by: RunId,
-        /// The changes.
+        /// The changes to sessions, rooms and components, in order.
         changes: Vec<Change>,
     },
 }
 
-/// One change that a run proposes.
+/// One change to the sessions, rooms or components in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Claims a resource for a session.
@@ -68,41 +68,41 @@ pub enum Change {
     Unbind(SessionName),
     /// A session became available with a priority, or unavailable (RFC 6121 §4).
     Presence(SessionName, Option<i8>),
-    /// Moves a detached session to another run, whose node must not be draining.
+    /// Moves a session without a connection to another node process, which must not be draining.
     Entrust(SessionName, RunId),
-    /// Claims a room for this run. If the run already owns it, the epoch is kept.
+    /// Claims a room for the proposing node. If that node already owns the room, the epoch is kept.
     ClaimRoom {
-        /// The room.
+        /// JID of the room to claim.
         room: BareJid,
     },
-    /// Sets the standby for a room of this run.
+    /// Sets the standby node of a room that the proposing node owns.
     SetStandby {
-        /// The room.
+        /// JID of the room whose standby is set.
         room: BareJid,
-        /// The standby run, if any.
+        /// The node process that takes over the room if the owner goes down, if any.
         standby: Option<RunId>,
     },
-    /// Releases a room, or transfers it to another run.
+    /// Releases a room, or transfers it to another node.
     ReleaseRoom {
-        /// The room.
+        /// JID of the room to release.
         room: BareJid,
-        /// The epoch in which this run had it.
+        /// The epoch (fencing token) under which the proposing node owns the room.
         epoch: u64,
-        /// The next owner, if any. It gets a new epoch.
+        /// The room's next owner, if any, which gets a new epoch.
         to: Option<RunId>,
     },
-    /// A component has connected here.
+    /// A component has connected to the proposing node.
     Attach {
-        /// Its domain.
+        /// The component's domain.
         domain: Box<str>,
-        /// Its stream.
+        /// Id of the component's new stream.
         stream: SessionId,
     },
-    /// A component has disconnected from this run.
+    /// A component has disconnected from the proposing node.
     Detach {
-        /// Its domain.
+        /// The component's domain.
         domain: Box<str>,
-        /// Its stream.
+        /// Id of the component's closed stream.
         stream: SessionId,
     },
 }
@@ -110,9 +110,9 @@ pub enum Change {
 /// Identifies a session that the proposer has bound or now hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionName {
-    /// Its account.
+    /// The account that the session belongs to.
     pub account: BareJid,
-    /// Its resource, prepared.
+    /// The session's resourcepart, already normalised.
     pub resource: Box<str>,
     /// Distinguishes successive sessions with the same full JID.
     pub session: SessionId,
@@ -132,13 +132,13 @@ pub enum OnConflict {
 pub enum Answer {
     /// The node's member id.
     Admitted(MemberId),
-    /// The id of the new run.
+    /// The id of the newly registered node process.
     Registered(RunId),
     /// The command was applied, now or earlier.
     Done,
     /// The answers to the changes of a batch, in their order.
     Changed(Vec<Outcome>),
-    /// Nothing has changed.
+    /// The command was refused, and changed nothing.
     Refused(CommandRefusal),
 }
 
@@ -148,8 +148,8 @@ pub enum CommandRefusal {
     /// The node was never a member, or was removed.
     #[error("the node does not belong to this cluster")]
     NoMember,
-    /// The run has ended: the node registered a newer one, or it was declared dead.
-    #[error("this run of the node was declared down")]
+    /// The node process has ended: the node registered a newer one, or it was declared dead.
+    #[error("the cluster has declared this node process dead")]
     NoRun,
     /// The node does not support the cluster's version.
     #[error("the cluster uses version {active}, but the node supports only {min} to {max}")]
@@ -164,8 +164,8 @@ pub enum CommandRefusal {
     /// The cluster was founded before.
     #[error("the cluster has already been founded")]
     Founded,
-    /// A run of the node is alive: it has to end first.
-    #[error("the node is still running")]
+    /// The node cannot be removed, because its process is still registered as alive.
+    #[error("cannot remove the node: the node is still running")]
     Running,
 }
 
@@ -180,16 +180,16 @@ pub enum Outcome {
     Conflict(SessionRef),
     /// The account has the maximum number of sessions.
     Full,
-    /// This run has no such session, room or stream: the change came too late.
+    /// The proposing node has no such session, room or stream: the change came too late.
     Unknown,
-    /// The room is here, in this epoch.
+    /// The proposing node now owns the room.
     Claimed {
-        /// Greater than that of any earlier owner.
+        /// The owner's fencing token, which is greater than that of any earlier owner.
         epoch: u64,
     },
-    /// The room is somewhere else.
+    /// Another node owns the room.
     Elsewhere {
-        /// The owning run.
+        /// The node process that owns the room.
         owner: RunId,
         /// The owner's epoch.
         epoch: u64,
@@ -199,67 +199,67 @@ pub enum Outcome {
 /// An effect of a command that nodes other than the proposer must handle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A session must stop and then `Unbind`, because another wants its resource. The waiting session's run asks it
-    /// to, and asks again if it moves to another run.
+    /// A session must stop and then `Unbind`, because another session wants its resource. The waiting session's node
+    /// asks it to stop, and asks again if it moves to another node.
     Displaced {
         /// The session's account.
         account: BareJid,
-        /// The resource.
+        /// The resource that both sessions claim.
         resource: Box<str>,
-        /// The one that has to stop.
+        /// The session that holds the resource and must stop.
         session: SessionRef,
-        /// The one that waits for it.
+        /// The new session that waits for the resource.
         by: SessionRef,
     },
-    /// A session that waited has the resource now.
+    /// A session that waited for a resource now holds it.
     Promoted {
         /// The session's account.
         account: BareJid,
-        /// The resource.
+        /// The resource that the session now holds.
         resource: Box<str>,
-        /// The session.
+        /// The session that was waiting for the resource.
         session: SessionRef,
     },
-    /// A session waited for a resource and will not get it: another one asked later.
+    /// A session waited for a resource and will not get it, because a newer session has asked for it.
     Overtaken {
         /// The session's account.
         account: BareJid,
-        /// The resource.
+        /// The resource that the session waited for.
         resource: Box<str>,
-        /// The session.
+        /// The session whose bind fails.
         session: SessionRef,
     },
     /// The account's home has moved. Emitted on its old node, and on nodes where the account has sessions.
     HomeMoved(BareJid),
-    /// A session has moved to another run.
+    /// A session has moved to another node.
     Entrusted {
         /// The session's account.
         account: BareJid,
-        /// Its resource.
+        /// The moved session's resource.
         resource: Box<str>,
-        /// The session.
+        /// Id of the moved session.
         session: SessionId,
-        /// The run that now hosts it.
+        /// The node process that now hosts the session.
         to: RunId,
     },
-    /// A run has registered.
+    /// A node process has registered with the cluster.
     Up(RunId),
-    /// A run has ended. Binds that waited for its sessions are granted.
+    /// A node process has ended. Binds that waited for its sessions are granted.
     Down(RunId),
     /// The members or their states have changed, so homes placed by hashing may have moved.
     Members,
-    /// A component has connected: its other streams end.
+    /// A component has connected, so its streams on other nodes must be closed.
     Attached {
-        /// Its domain.
+        /// The component's domain.
         domain: Box<str>,
-        /// Its stream.
+        /// The component's new stream.
         stream: SessionRef,
     },
-    /// A room was given to this run.
+    /// A room was transferred to another node.
     Given {
-        /// The room.
+        /// JID of the transferred room.
         room: BareJid,
-        /// The new owner.
+        /// The node process that now owns the room.
         owner: RunId,
         /// The new owner's epoch.
         epoch: u64,

@@ -19,13 +19,13 @@ pub const VERSION: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EntryError {
     /// The bytes are not the expected protobuf message.
-    #[error("damaged: {0}")]
+    #[error("the routing command or answer is damaged: {0}")]
     Damaged(#[from] DecodeError),
     /// A required field is missing or invalid.
-    #[error("damaged: {0}")]
+    #[error("the routing command or answer is damaged: {0}")]
     Field(&'static str),
-    /// A newer version wrote it.
-    #[error("version {0} is newer than this node, which reads up to {VERSION}")]
+    /// A newer version of the server wrote the entry.
+    #[error("Raft log entry of version {0} is newer than this node, which reads up to {VERSION}")]
     Newer(u32),
 }
 
@@ -89,10 +89,10 @@ struct ChangeMessage {
 
 #[derive(Clone, PartialEq, Oneof)]
 enum KindMessage {
-    /// A bind that displaces.
+    /// A bind that displaces another session holding the resource.
     #[prost(message, tag = "1")]
     Bind(SessionMessage),
-    /// A bind that yields.
+    /// A bind that fails if another session holds the resource.
     #[prost(message, tag = "2")]
     BindOrYield(SessionMessage),
     #[prost(message, tag = "3")]
@@ -155,7 +155,7 @@ impl Command {
         EntryMessage { version, command }.encode_to_vec()
     }
 
-    /// Reads an entry.
+    /// Decodes the command in a Raft log entry.
     ///
     /// # Errors
     /// When the entry is damaged, or has parts that this version does not know.
@@ -377,8 +377,8 @@ impl StreamMessage {
     }
 }
 
-/// Addresses are normalised before they are proposed and not again here, so nodes with different Unicode tables read
-/// them alike.
+/// Decodes a bare JID without normalising it again. The proposer has done that, and nodes with different Unicode
+/// tables must all get the same JID.
 fn address(text: &str) -> Result<BareJid, EntryError> {
     if text.is_empty() || text.len() > 2047 {
         return Err(EntryError::Field("address"));

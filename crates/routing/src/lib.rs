@@ -3,7 +3,7 @@
 //! Every node holds the whole table and reads it locally. A replicated log of [`Command`]s changes all copies alike.
 //! The table holds only state that can be rebuilt from the nodes and the store:
 //!
-//! * [`members`]: the nodes, with their live runs, supported versions and states;
+//! * [`members`]: the nodes, with their live processes (*runs*), supported versions and states;
 //! * [`sessions`]: full JID → run, session and priority. Each shard is one arena, so a session takes less than a
 //!   hundred bytes and a snapshot copies only pointers;
 //! * [`claims`]: room → owner, standby and fencing epoch; and the streams of components;

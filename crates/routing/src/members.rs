@@ -1,4 +1,4 @@
-//! The nodes of a cluster, and their runs.
+//! The nodes of a cluster, and their running processes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,62 +8,62 @@ use std::sync::Arc;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MemberId(pub u64);
 
-/// One run of a node's process. The log counts them, in all of the cluster: a later run has a greater number,
-/// and none is used again.
+/// Identifies one lifetime of a node's process, called a *run*. Ids are cluster-wide, increase with each start, and
+/// are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RunId(pub u32);
 
 /// The wire, log and snapshot versions that a node supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VersionRange {
-    /// The oldest.
+    /// The oldest supported version.
     pub min: u32,
-    /// The newest.
+    /// The newest supported version.
     pub max: u32,
 }
 
 /// A node's lifecycle state, which decides whether it accepts new work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It has just started, and accepts nothing yet.
+    /// The node has just started, and accepts nothing yet.
     Joining,
-    /// It accepts sessions, homes and rooms.
+    /// The node accepts sessions, homes and rooms.
     Serving,
-    /// It is about to stop, and accepts nothing new.
+    /// The node is about to stop, and accepts nothing new.
     Draining,
 }
 
-/// One node.
+/// A node's entry in the routing table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// The random number of its admission request, which identifies retries.
+    /// The random number of the node's admission request, which identifies retries.
     pub admission: u64,
-    /// Its advertised address, as `host:port`.
+    /// The node's advertised address, as `host:port`.
     pub address: Arc<str>,
-    /// The versions that it supports.
+    /// The protocol versions that the node supports.
     pub versions: VersionRange,
-    /// Its lifecycle state.
+    /// Whether the node is joining, serving or draining.
     pub standing: MemberState,
-    /// Its run, while one is alive.
+    /// The node's registered process; `None` while the node is down.
     pub run: Option<Run>,
 }
 
-/// A run of a node that is alive.
+/// The registration of a node's running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Run {
-    /// Its number.
+    /// The cluster-wide id of the process.
     pub run_id: RunId,
-    /// The random number of its registration, which identifies retries.
+    /// The random number of the process's registration request, which identifies retries.
     pub nonce: u64,
 }
 
-/// All nodes.
+/// All nodes of the cluster, and the protocol version that they use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     pub(crate) all: BTreeMap<MemberId, Member>,
-    /// The runs that are alive.
+    /// The member that each live node process belongs to.
     pub(crate) runs: BTreeMap<RunId, MemberId>,
-    /// The newest run.
+    /// The id of the most recently registered node process.
     pub(crate) last: u32,
     /// The cluster's active version; 0 before the first node registered.
     pub(crate) version: u32,
@@ -72,7 +72,7 @@ pub struct Members {
 // === impl Members ===
 
 impl Members {
-    /// The node, if it belongs to the cluster.
+    /// Looks up a node by member id; `None` if it does not belong to the cluster.
     pub fn get(&self, id: MemberId) -> Option<&Member> {
         self.all.get(&id)
     }
@@ -82,38 +82,38 @@ impl Members {
         self.all.iter().map(|(id, member)| (*id, member))
     }
 
-    /// How many nodes there are.
+    /// Number of nodes in the cluster, including those that are down.
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// Whether there is none.
+    /// Whether the cluster has no nodes, as before its founding.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The member that a live run belongs to.
+    /// The member that a live node process belongs to.
     pub fn owner(&self, run: RunId) -> Option<MemberId> {
         self.runs.get(&run).copied()
     }
 
-    /// Whether the run is alive.
+    /// Whether a node process is registered and has not been declared dead.
     pub fn is_alive(&self, run: RunId) -> bool {
         self.runs.contains_key(&run)
     }
 
-    /// Whether the run has ended. False for an unknown run, which may be newer than this table.
+    /// Whether a node process has ended. False for an unknown id, which may be newer than this copy of the table.
     pub fn is_over(&self, run: RunId) -> bool {
         run.0 <= self.last && !self.is_alive(run)
     }
 
-    /// Whether the run is alive and its node is not draining.
+    /// Whether a node process is alive and is not draining.
     pub fn takes_sessions(&self, run: RunId) -> bool {
         let member = self.owner(run).and_then(|id| self.get(id));
         member.is_some_and(|member| member.standing != MemberState::Draining)
     }
 
-    /// The live run of a node.
+    /// The id of a node's live process, if it has one.
     pub fn run(&self, id: MemberId) -> Option<RunId> {
         Some(self.all.get(&id)?.run?.run_id)
     }
@@ -127,7 +127,7 @@ impl Members {
             .map(|(id, _)| id)
     }
 
-    /// The nodes among which homes are placed: those that serve. While all nodes stop or start at once, all that are alive.
+    /// The nodes that can host homes: the serving nodes, or all live nodes while none serves.
     pub fn hosting(&self) -> impl Iterator<Item = MemberId> {
         let fallback = self.serving().next().is_none().then(|| self.iter());
         let alive = fallback
@@ -137,12 +137,12 @@ impl Members {
         self.serving().chain(alive.map(|(id, _)| id))
     }
 
-    /// The version that log, wire and snapshots have now; 0 before the first node registered.
+    /// The active version of the Raft log, wire and snapshot formats; 0 before the first node registered.
     pub fn version(&self) -> u32 {
         self.version
     }
 
-    /// Ends a run, and returns whether it was alive.
+    /// Marks a node process as ended, and returns whether it was alive.
     pub(crate) fn end(&mut self, run: RunId) -> bool {
         let Some(id) = self.runs.remove(&run) else {
             return false;
@@ -157,7 +157,7 @@ impl Members {
 // === impl VersionRange ===
 
 impl VersionRange {
-    /// Whether the version is one of these.
+    /// Whether `version` is in the supported range.
     pub fn contains(self, version: u32) -> bool {
         (self.min..=self.max).contains(&version)
     }

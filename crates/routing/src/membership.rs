@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::command::{Answer, Command, CommandRefusal, Event};
 use crate::members::{Member, MemberId, MemberState, Members, Run, RunId, VersionRange};
 
-/// Member id of the founder. No command has such a low log index, so no other node gets this id.
+/// Member id of the founder. Other ids are Raft log indexes of admissions, which are always higher.
 const FOUNDER: MemberId = MemberId(1);
 
 /// Applies a membership command.

@@ -11,8 +11,8 @@ pub fn place(name: &str, nodes: impl Iterator<Item = MemberId>) -> Option<Member
     nodes.max_by_key(|node| (mix(name ^ mix(node.0)), node.0))
 }
 
-/// 64-bit FNV-1a, which is simple and portable. An attacker can craft names that land on one node, but could just as
-/// well choose which node to connect to.
+/// Hashes with 64-bit FNV-1a, which is simple and portable. It need not resist collisions: an attacker who crafts
+/// names that land on one node could just as well connect to that node.
 fn digest(bytes: &[u8]) -> u64 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;

@@ -1,4 +1,4 @@
-//! The table: commands in, answers and events out.
+//! The routing table: lookups, and applying commands, which yields answers and events.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -22,7 +22,7 @@ pub struct Table {
     pub(crate) rooms: RwLock<Arc<Rooms>>,
     pub(crate) members: RwLock<Arc<Members>>,
     pub(crate) components: RwLock<Arc<Components>>,
-    /// The index of the entry that was applied last.
+    /// Index of the last applied Raft log entry.
     pub(crate) applied: AtomicU64,
     /// Held while the table is changed.
     pub(crate) writing: Mutex<()>,
@@ -39,7 +39,7 @@ impl Default for Table {
 // === impl Table: reading ===
 
 impl Table {
-    /// An empty table, to which nothing was applied.
+    /// Creates an empty routing table.
     pub fn new() -> Self {
         Self {
             sessions: RwLock::new(Arc::new(SessionTable::new())),
@@ -57,7 +57,7 @@ impl Table {
         self.applied.load(Ordering::Acquire)
     }
 
-    /// The nodes.
+    /// The cluster's current members.
     pub fn members(&self) -> Arc<Members> {
         Arc::clone(&self.members.read())
     }
@@ -71,7 +71,7 @@ impl Table {
             .unwrap_or_default()
     }
 
-    /// The session that holds a resource, and the run that hosts it.
+    /// The session that holds a resource, and the node process that hosts it.
     pub fn session(&self, account: &BareJid, resource: &str) -> Option<(SessionRef, RunId)> {
         self.first(account, |found| found == resource)
     }
@@ -90,8 +90,9 @@ impl Table {
         rendezvous::place(account.as_str(), self.members.read().hosting())
     }
 
-    /// If `member` is the account's home, returns a log index at which that held. No two members get the same index
-    /// for an account, and a later home gets a greater one.
+    /// If `member` is the account's home, returns a Raft log index at which that was true, for use as a fencing token.
+    ///
+    /// No two members get the same index for an account, and a later home gets a greater one.
     pub fn is_home(&self, account: &BareJid, member: MemberId) -> Option<u64> {
         let _unchanged = self.writing.lock();
         (self.home(account) == Some(member)).then(|| self.applied())
@@ -109,7 +110,7 @@ impl Table {
         self.rooms.read().get(room, &members)
     }
 
-    /// The streams of a component that are alive, in the order in which they connected.
+    /// A component's streams on live nodes, in the order in which they connected.
     pub fn component(&self, domain: &str) -> Vec<SessionRef> {
         let members = self.members();
         let streams = self.components.read();
@@ -120,7 +121,7 @@ impl Table {
             .unwrap_or_default()
     }
 
-    /// The number of sessions of each run, including ended runs. This scans every session.
+    /// The number of sessions of each node process, including dead ones. This scans every session.
     pub fn session_counts(&self) -> BTreeMap<RunId, u64> {
         let sessions = Arc::clone(&self.sessions.read());
         sessions.count()
@@ -158,7 +159,8 @@ impl Table {
 // === impl Table: changing ===
 
 impl Table {
-    /// Whether an account's home has moved in a way that affects this node. `before` hosted the oldest session.
+    /// Whether an account's home has moved in a way that affects this node. `before` is the node process that hosted
+    /// the account's oldest session before the change.
     pub(crate) fn is_concerned(
         &self,
         account: &BareJid,
@@ -198,15 +200,15 @@ impl Table {
         answer
     }
 
-    /// Removes and returns the routes of ended runs in one part of the table, below [`PARTS`](Self::PARTS). Readers
-    /// already ignored them.
+    /// Removes and returns the routes of dead nodes in one part of the table, below [`PARTS`](Self::PARTS). Lookups
+    /// already ignore these routes.
     pub fn sweep(&self, part: usize) -> Vec<SweptSession> {
         let _writing = self.writing.lock();
         let members = self.members();
         self.sessions.read().sweep(part, &members)
     }
 
-    /// Removes and returns the rooms of ended runs.
+    /// Removes and returns the rooms whose owning node process has ended.
     pub fn sweep_rooms(&self) -> Vec<(BareJid, Room)> {
         let _writing = self.writing.lock();
         let members = self.members();

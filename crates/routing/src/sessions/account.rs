@@ -1,8 +1,8 @@
 //! Arena encoding of an account's routes.
 //!
-//! A record holds the host number, the localpart, the number of routes, and for each route the resource, run, session,
-//! priority and optional custodian. Numbers are varints, and strings are length-prefixed. The encoding never leaves
-//! the process, so it may change freely.
+//! A record holds the host number, the localpart, the number of routes, and for each route the resource, node process,
+//! session id, priority and, if the session has moved, its new node. Numbers are varints, and strings are
+//! length-prefixed. The encoding never leaves the process, so it may change freely.
 
 use std::hash::Hash;
 
@@ -43,7 +43,7 @@ impl<'a> Key<'a> {
         Self { domain, local }
     }
 
-    /// The number of its host, and its localpart, which is empty if there is none.
+    /// The account's host number and localpart, which is empty for a bare domain.
     pub(crate) fn parts(self) -> (u32, &'a str) {
         (self.domain, self.local)
     }

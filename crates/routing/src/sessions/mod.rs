@@ -30,37 +30,37 @@ pub const MAX_SESSIONS_OF_ACCOUNT: usize = 1000;
 /// A cluster-wide reference to a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct SessionRef {
-    /// The run where the session was bound.
+    /// The node process on which the session was bound.
     pub run: RunId,
-    /// The session.
+    /// The session's id.
     pub session: SessionId,
 }
 
-/// A session that has a resource, or waits for it.
+/// The routing table's entry for a session that holds a resource, or waits for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The resource.
+    /// The resourcepart of the session's full JID.
     pub resource: Box<str>,
-    /// The session.
+    /// The session's id, and the node process on which it was bound.
     pub place: SessionRef,
-    /// Its priority, if it is available.
+    /// The session's presence priority; `None` while it is unavailable.
     pub priority: Option<i8>,
-    /// The run that now hosts it, if it has moved.
+    /// The node process that now hosts the session, if the session has moved.
     pub custodian: Option<RunId>,
 }
 
-/// A session that was removed because its run has ended.
+/// A session that was removed from the routing table because its node process has ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SweptSession {
-    /// Its account.
+    /// The account that the session belonged to.
     pub account: BareJid,
-    /// Its route.
+    /// The session's removed entry in the routing table.
     pub route: Route,
-    /// Whether the account's home was on an ended run too, so that no home knows the session.
+    /// Whether the account's home was on a dead node too, so that no home knows the session.
     pub with_home: bool,
 }
 
-/// All sessions.
+/// The routes of all sessions in the cluster, by account.
 #[derive(Debug)]
 pub(crate) struct SessionTable {
     shards: Box<[RwLock<Arc<Shard>>]>,
@@ -77,7 +77,7 @@ pub(crate) type RouteList = SmallVec<[Route; 4]>;
 // === impl Route ===
 
 impl Route {
-    /// The run that hosts the session now.
+    /// The node process that hosts the session now.
     pub fn acting(&self) -> RunId {
         self.custodian.unwrap_or(self.place.run)
     }
@@ -94,7 +94,7 @@ impl SessionTable {
         }
     }
 
-    /// Reads all routes of an account, also those of runs that are over, in the order in which they were bound.
+    /// Reads all routes of an account in bind order, including those of dead nodes.
     pub(crate) fn read<T>(
         &self,
         account: &BareJid,
@@ -122,7 +122,7 @@ impl SessionTable {
         let (mut live, mut dead): (RouteList, RouteList) =
             before.iter().cloned().partition(is_alive);
         let answer = change(&mut live);
-        // The first route determines where the home is or was.
+        // Keep the first route first, even if its node is dead: it determines where the account's home is or was.
         let after = if before.first().is_some_and(is_alive) {
             live.append(&mut dead);
             live
@@ -136,7 +136,7 @@ impl SessionTable {
         answer
     }
 
-    /// Removes and returns the routes of ended runs in one shard.
+    /// Removes and returns the routes of dead nodes in one partition.
     pub(crate) fn sweep(&self, part: usize, members: &Members) -> Vec<SweptSession> {
         let Some(shard) = self.shards.get(part) else {
             return Vec::new();
@@ -165,21 +165,21 @@ impl SessionTable {
         swept
     }
 
-    /// Adds an account that is not there yet.
+    /// Adds an account and its routes from a snapshot. The account must not be in the table yet.
     pub(crate) fn restore(&self, account: &BareJid, routes: &[Route]) {
         let key = Key::new(self.number(account.domain()), account.local());
         let hash = self.hasher.hash_one(key);
         Arc::make_mut(&mut self.shard(key).write()).put(hash, key, routes, &self.hasher);
     }
 
-    /// The parts of the table as they are now, and the names of the hosts in them.
+    /// Returns shared references to the current partitions and host names, for a snapshot.
     pub(crate) fn freeze(&self) -> (Vec<Arc<Shard>>, Domains) {
         let freeze = |shard: &RwLock<Arc<Shard>>| Arc::clone(&shard.read());
         let shards = self.shards.iter().map(freeze).collect();
         (shards, Arc::clone(&self.domains.read()))
     }
 
-    /// The number of sessions that each run hosts.
+    /// The number of sessions that each node process hosts.
     pub(crate) fn count(&self) -> BTreeMap<RunId, u64> {
         let mut counts = BTreeMap::new();
         for shard in self.freeze().0 {
@@ -197,7 +197,7 @@ impl SessionTable {
         self.shards.iter().map(|shard| shard.read().len()).sum()
     }
 
-    /// Allocated bytes.
+    /// Memory allocated for the session table, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.shards.iter().map(|shard| shard.read().bytes()).sum()
     }
@@ -207,7 +207,7 @@ impl SessionTable {
         reason = "there are SHARDS of them, and the remainder is below that"
     )]
     fn shard(&self, key: Key<'_>) -> &RwLock<Arc<Shard>> {
-        // Not by the random hash: parts are swept in order, and the simulation must be repeatable.
+        // Use a fixed hash, not the random one: partitions are swept in order, and simulations must be repeatable.
         let (domain, local) = key.parts();
         let fnv = |hash: u32, byte: u8| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
         let hash = local.bytes().fold(0x811c_9dc5 ^ domain, fnv);

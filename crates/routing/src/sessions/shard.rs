@@ -10,7 +10,7 @@ use hashbrown::HashTable;
 use super::Route;
 use super::account::{self, Key, Routes};
 
-/// Some accounts and their routes.
+/// One partition of the session table: a subset of the accounts, with their routes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Shard {
     /// Where in the arena the record of each account begins.
@@ -19,7 +19,7 @@ pub(crate) struct Shard {
     garbage: usize,
 }
 
-/// Less garbage than this is not worth the copy.
+/// The arena is not compacted while it holds fewer bytes of stale records than this.
 const MIN_GARBAGE_BYTES: usize = 4096;
 
 // === impl Shard ===
@@ -58,12 +58,12 @@ impl Shard {
         self.index.iter().map(|at| self.record(*at))
     }
 
-    /// How many accounts there are.
+    /// Number of accounts in this partition.
     pub(crate) fn len(&self) -> usize {
         self.index.len()
     }
 
-    /// Allocated bytes.
+    /// Memory allocated for this partition, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.arena.capacity() + self.index.allocation_size()
     }
@@ -96,7 +96,7 @@ impl Shard {
         self.garbage = 0;
     }
 
-    /// Grows by an eighth instead of doubling, to keep the memory per session low.
+    /// Appends a record. The arena grows by an eighth instead of doubling, to keep the memory per session low.
     fn append(&mut self, record: &[u8]) {
         if self.arena.capacity() - self.arena.len() < record.len() {
             let more = self.arena.len() / 8;

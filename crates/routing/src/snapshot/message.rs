@@ -8,7 +8,7 @@ use crate::claims::{Components, Room};
 use crate::members::{Member, MemberId, MemberState, Members, Run, RunId, VersionRange};
 use crate::sessions::{Route, SessionRef};
 
-/// The content of the first frame.
+/// The content of a routing table snapshot's first frame.
 #[derive(Debug)]
 pub(super) struct Header {
     pub(super) applied: u64,
@@ -58,7 +58,7 @@ pub(super) struct MemberMessage {
     pub(super) max: u32,
     #[prost(enumeration = "MemberStateMessage", tag = "6")]
     pub(super) standing: i32,
-    /// 0 if the member has no live run.
+    /// Id of the member's live process; 0 if the member is down.
     #[prost(uint32, tag = "7")]
     pub(super) run: u32,
     #[prost(fixed64, tag = "8")]

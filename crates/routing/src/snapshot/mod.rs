@@ -1,7 +1,7 @@
 //! Snapshots of the table, on the wire and on disk: protobuf frames, of which the first has a version.
 //!
 //! Taking a snapshot copies only pointers. Frames are encoded one by one while the table keeps changing. Entries of
-//! ended runs are omitted.
+//! dead nodes are omitted.
 
 mod message;
 
@@ -23,7 +23,7 @@ use message::{
 /// The version of snapshots that this node writes, and the newest that it reads.
 pub const VERSION: u32 = 1;
 
-/// A table at one moment.
+/// A point-in-time copy of the routing table.
 #[derive(Debug)]
 pub struct Snapshot {
     applied: u64,
@@ -34,7 +34,7 @@ pub struct Snapshot {
     rooms: Vec<Arc<Part>>,
 }
 
-/// A table that is being read from frames.
+/// Rebuilds a routing table from the frames of a snapshot.
 #[derive(Debug)]
 pub struct SnapshotDecoder {
     header: Option<Header>,
@@ -46,20 +46,20 @@ pub struct SnapshotDecoder {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
     /// A frame is not the expected protobuf message.
-    #[error("damaged: {0}")]
+    #[error("the snapshot is damaged: {0}")]
     Damaged(#[from] DecodeError),
     /// A required field is missing or invalid.
-    #[error("damaged: {0}")]
+    #[error("the snapshot is damaged: {0}")]
     Field(&'static str),
-    /// A newer version wrote it.
-    #[error("version {0} is newer than this node, which reads up to {VERSION}")]
+    /// A newer version of the server wrote the snapshot.
+    #[error("snapshot version {0} is newer than this node, which reads up to {VERSION}")]
     Newer(u32),
 }
 
 // === impl Table ===
 
 impl Table {
-    /// The table as it is now.
+    /// Takes a point-in-time copy of the routing table.
     pub fn snapshot(&self) -> Snapshot {
         let _writing = self.writing.lock();
         let (shards, domains) = self.sessions.read().freeze();
@@ -82,8 +82,8 @@ impl Table {
             .header
             .ok_or(SnapshotError::Field("the first frame is missing"))?;
         let _writing = self.writing.lock();
-        // Routes of runs that are not yet members are ignored, so concurrent readers may see fewer routes but no
-        // wrong ones.
+        // Replace the members last. Readers ignore routes of nodes that are not yet members, so meanwhile they may see
+        // fewer routes but no wrong ones.
         *self.sessions.write() = Arc::new(restoring.sessions);
         *self.rooms.write() = Arc::new(restoring.rooms);
         *self.components.write() = Arc::new(header.components);
@@ -96,12 +96,12 @@ impl Table {
 // === impl Snapshot ===
 
 impl Snapshot {
-    /// The index of the entry that was applied last.
+    /// Index of the last Raft log entry that the snapshot includes.
     pub fn applied(&self) -> u64 {
         self.applied
     }
 
-    /// Its frames, to be read in this order.
+    /// Encodes the snapshot as frames, which must be decoded in this order.
     pub fn frames(&self) -> impl Iterator<Item = Vec<u8>> {
         let header = FrameMessage {
             header: Some(self.header()),
