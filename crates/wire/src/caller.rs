@@ -21,11 +21,11 @@ const TARGET_KEY: &str = "rookery-for";
 pub struct Caller {
     /// The cluster that the caller belongs to.
     pub cluster: String,
-    /// Its member id; 0 until it is admitted.
+    /// The caller's member id; 0 until the caller is admitted.
     pub member: u64,
-    /// Its run id, which rises with each run; 0 until it is registered.
+    /// Id of the caller's process, which rises with each restart; 0 until the process is registered.
     pub run_id: u32,
-    /// Its current address, which other nodes may not know yet.
+    /// The caller's current address, which other nodes may not know yet.
     pub address: String,
 }
 
@@ -41,7 +41,7 @@ pub struct TargetedCaller {
 /// Server interceptor that accepts only calls from this cluster and this protocol version.
 #[derive(Clone, Debug)]
 pub struct ClusterCheck {
-    /// The cluster.
+    /// Id of this node's cluster, to which callers must belong.
     pub cluster: String,
 }
 
@@ -52,14 +52,14 @@ pub enum CallerError {
     #[error("the call's metadata has no valid {0}")]
     Missing(&'static str),
     /// The caller belongs to another cluster.
-    #[error("this is cluster {ours}, the caller belongs to {theirs}")]
+    #[error("RPC refused: this is cluster {ours}, the caller belongs to {theirs}")]
     Cluster {
         /// This node's cluster id.
         ours: String,
         /// The caller's cluster id.
         theirs: String,
     },
-    /// It is meant for another member.
+    /// The call is addressed to another member.
     #[error("this is member {member}, the call is for {meant}")]
     Member {
         /// This node's member id.
@@ -68,7 +68,7 @@ pub enum CallerError {
         meant: u64,
     },
     /// The caller uses another protocol version.
-    #[error("this node speaks version {VERSION}, the caller {0}")]
+    #[error("RPC refused: this node speaks version {VERSION} of the protocol between nodes, the caller {0}")]
     Version(u32),
 }
 
@@ -132,10 +132,10 @@ pub fn traceparent(metadata: &MetadataMap) -> &str {
 // === impl TargetedCaller ===
 
 impl TargetedCaller {
-    /// Whether a call is meant for this member.
+    /// Checks that a call is addressed to `member`, or to any node.
     ///
     /// # Errors
-    /// When it is meant for another one.
+    /// When the call is addressed to another member.
     pub fn is_for(member: u64, metadata: &MetadataMap) -> Result<(), CallerError> {
         let meant = metadata
             .get(TARGET_KEY)
