@@ -66,7 +66,7 @@ impl AddressLimiter {
         *at = (*at).max(now) + self.cost;
     }
 
-    /// How many networks are remembered.
+    /// Number of networks that the limiter currently tracks.
     pub fn networks(&self) -> usize {
         self.forgotten.len()
     }

@@ -17,7 +17,7 @@ pub struct AddressRange {
 /// Why an address range cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AddressRangeError {
-    /// It is not in CIDR notation.
+    /// The text is not in CIDR notation.
     #[error("not an address or a range of addresses such as 192.0.2.0/24 or 2001:db8::/32")]
     Malformed,
     /// The address has bits beyond the length of the prefix.
@@ -33,7 +33,7 @@ pub enum AddressRangeError {
 // === impl AddressRange ===
 
 impl AddressRange {
-    /// Whether an address is in it. An IPv4 address that is written as IPv6 is that IPv4 address.
+    /// Whether the range contains an address. An IPv4-mapped IPv6 address counts as its IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
         let address = address.to_canonical();
         address.is_ipv4() == self.first.is_ipv4() && masked(address, self.bits) == self.first

@@ -9,10 +9,10 @@ use tokio::time::Instant;
 
 /// Interval between checks of the system clock, in milliseconds. The check runs when the time is read.
 const CHECK_INTERVAL_MS: u64 = 5000;
-/// A difference of this many milliseconds counts as a jump, and is adopted.
+/// A change of the system clock by this many milliseconds counts as a jump, which the wall time then follows.
 const JUMP_THRESHOLD_MS: u64 = 100;
 
-/// A clock; all clones are the same one. Monotonic time is tokio's, so that a paused test clock moves it too.
+/// The source of monotonic and wall time, shared by all clones. Monotonic time is tokio's, so tests can pause it.
 #[derive(Clone)]
 pub struct Clock {
     inner: Arc<Inner>,
@@ -34,7 +34,7 @@ struct Inner {
 // === impl Clock ===
 
 impl Clock {
-    /// A clock that follows the machine's.
+    /// Creates a clock that follows the system clock.
     #[expect(
         clippy::disallowed_methods,
         reason = "the one place that reads the machine's clocks"
@@ -50,8 +50,8 @@ impl Clock {
 
     /// A clock with a custom wall-time source, for tests.
     ///
-    /// `source` returns the time of this call since the Unix epoch, as the wall clock now sees it: if that clock is
-    /// set an hour ahead, it returns an hour more.
+    /// `source` returns the Unix time at which this clock was created, according to the current wall clock. If the
+    /// wall clock is set an hour ahead, it returns an hour more.
     pub fn with_source(source: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         let epoch = millis(source());
         Self {
@@ -76,8 +76,8 @@ impl Clock {
 
     /// Wall time in milliseconds since the Unix epoch, for user-visible timestamps.
     ///
-    /// It goes with monotonic time, and follows within seconds when the machine's clock was set or the machine was suspended.
-    /// So it can jump ahead, and it can go back: take [`Self::now`] for durations.
+    /// The value advances with monotonic time, and catches up within seconds after the system clock was set or the
+    /// machine was suspended. So it can jump forwards and backwards: use [`Self::now`] for durations.
     pub fn unix_millis(&self) -> u64 {
         let elapsed = millis(self.inner.started.elapsed());
         if elapsed >= self.inner.next_check.load(Relaxed) {
@@ -91,7 +91,7 @@ impl Clock {
         i64::try_from(self.unix_millis() / 1000).unwrap_or(i64::MAX)
     }
 
-    /// How often the machine's clock has jumped.
+    /// Number of system clock jumps detected so far.
     pub fn jumps(&self) -> u64 {
         self.inner.jumps.load(Relaxed)
     }
@@ -108,14 +108,14 @@ impl fmt::Debug for Clock {
 // === impl Inner ===
 
 impl Inner {
-    /// Follows the machine's clock if it has jumped.
+    /// Compares with the system clock, and adopts its time if it has jumped.
     #[cold]
     fn look(&self, elapsed: u64) {
         self.next_check
             .store(elapsed.saturating_add(CHECK_INTERVAL_MS), Relaxed);
         let before = self.epoch.load(Relaxed);
         let now = millis((self.source)());
-        // Read twice: a thread can be preempted between reading the two clocks, but not twice by the same amount.
+        // Read twice to rule out a false jump: preemption between reading the two clocks does not repeat exactly.
         let again = millis((self.source)());
         if now.abs_diff(before) < JUMP_THRESHOLD_MS || now.abs_diff(again) >= JUMP_THRESHOLD_MS {
             return;

@@ -17,7 +17,7 @@ pub struct DrainSignal {
 // === impl Drain ===
 
 impl Drain {
-    /// A drain that has not started, and its signal.
+    /// Creates the trigger of a drain that has not started, and the signal that observes it.
     pub fn new() -> (Self, DrainSignal) {
         let (sender, receiver) = watch::channel(false);
         (Self { sender }, DrainSignal { receiver })
@@ -39,7 +39,7 @@ impl DrainSignal {
 
     /// Returns when the drain starts, or when the sender is dropped.
     pub async fn draining(&mut self) {
-        // An error means that the sender is gone, which is the end of the process too.
+        // An error means that the sender was dropped, which happens only when the process ends.
         drop(self.receiver.wait_for(|draining| *draining).await);
     }
 }

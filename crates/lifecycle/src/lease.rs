@@ -9,8 +9,8 @@ use tokio::sync::Notify;
 
 /// The right of a node to act for its clients. Cheap to clone.
 ///
-/// Check that it [holds](Self::holds) right after reading from a client and right before writing to one, so that a
-/// process that was frozen does nothing when it continues.
+/// Check that the lease [holds](Self::holds) right after reading from a client and right before writing to one, so
+/// that a process that was frozen past its lease does nothing when it resumes.
 #[derive(Clone, Debug, Default)]
 pub struct Lease(
     /// `None` for a standalone node.
@@ -19,7 +19,7 @@ pub struct Lease(
 
 #[derive(Debug, Default)]
 struct LeaseState {
-    /// In milliseconds of [`boot_time`].
+    /// When the lease expires, in milliseconds of [`boot_time`].
     until: AtomicU64,
     lost: Notify,
 }
@@ -52,7 +52,7 @@ impl Lease {
         }
     }
 
-    /// Whether the node may act now.
+    /// Whether the lease is valid, so that the node may serve clients now.
     pub fn holds(&self) -> bool {
         let Some(known) = &self.0 else { return true };
         millis(boot_time()) < known.until.load(Ordering::Acquire)
@@ -66,7 +66,7 @@ impl Lease {
         }
     }
 
-    /// Waits until it [ends](Self::end). `None` for a standalone node.
+    /// Waits until the lease [ends](Self::end). `None` for a standalone node.
     pub fn lost(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
         let known = Arc::clone(self.0.as_ref()?);
         Some(async move { known.lost.notified().await })

@@ -27,12 +27,12 @@ pub enum ListenError {
     /// The address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Bind {
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The operating system's error.
         source: io::Error,
     },
-    /// The tasks cannot be started.
+    /// The tasks that accept connections cannot be started.
     #[error(transparent)]
     Scope(#[from] ScopeClosed),
 }
@@ -59,7 +59,7 @@ impl ListenerOptions {
         let socket = Socket::new(domain, Type::STREAM, Some(Protocol::TCP))?;
         socket.set_reuse_address(true)?;
         socket.set_nonblocking(true)?;
-        // Accepted sockets inherit both: what is set once here is not set again for each of them.
+        // Accepted sockets inherit `TCP_NODELAY` and keepalive from the listener, which saves two calls per connection.
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(self.keepalive))?;
         if address.is_ipv6() {

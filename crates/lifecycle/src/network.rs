@@ -5,9 +5,9 @@ use std::net::IpAddr;
 /// An IPv4 address or an IPv6 /64 prefix. The holder of one IPv6 address can use every address of its /64.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Network {
-    /// An IPv4 address, also one that is written as IPv6.
+    /// An IPv4 address, including an IPv4-mapped IPv6 address.
     V4(u32),
-    /// The upper half of an IPv6 address.
+    /// The /64 prefix of an IPv6 address.
     V6(u64),
 }
 
@@ -19,7 +19,7 @@ impl Network {
         match address.to_canonical() {
             IpAddr::V4(address) => Self::V4(address.to_bits()),
             IpAddr::V6(address) => {
-                // The upper half always fits.
+                // The upper 64 bits always fit into a `u64`.
                 Self::V6(u64::try_from(address.to_bits() >> 64).unwrap_or_default())
             }
         }

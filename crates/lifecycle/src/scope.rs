@@ -1,4 +1,4 @@
-//! A scope that owns its tasks: each has a name, their number is bounded, and their end is awaited.
+//! Task scopes: groups of named async tasks that are limited in number, and are cancelled and awaited together.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use tokio_util::task::TaskTracker;
 /// Why a task was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScopeClosed {
-    /// The scope has been told to end.
+    /// The task scope was closed, usually for shutdown.
     #[error("the task scope is closed")]
     Ended,
     /// The scope has reached its task limit.
-    #[error("the task scope has reached its task limit")]
+    #[error("cannot start a task: the task scope has reached its task limit")]
     Full,
 }
 
-/// Owns tasks on one runtime. Cheap to clone; all clones are the same scope.
+/// A bounded group of async tasks that are cancelled and awaited together. Cheap to clone; clones share the group.
 #[derive(Clone, Debug)]
 pub struct TaskScope {
     name: &'static str,
@@ -52,7 +52,7 @@ impl TaskScope {
     pub fn on(&self, runtime: Handle) -> Self {
         Self {
             runtime,
-            // Tasks of other threads share no lock with these.
+            // Use a child token, so that tasks on different threads do not contend for one token's lock.
             cancelled: self.cancelled.child_token(),
             ..self.clone()
         }
@@ -64,7 +64,7 @@ impl TaskScope {
         task: &'static str,
         future: impl Future<Output = ()> + Send + 'static,
     ) -> Result<(), ScopeClosed> {
-        // Box it, because each wrapper moves the future and some reserve its size twice.
+        // Box the future, because each wrapper around it moves it, and some wrappers reserve its size twice.
         let task = self.own(task, Box::pin(future))?;
         drop(self.tasks.spawn_on(task, &self.runtime));
         Ok(())
@@ -85,7 +85,7 @@ impl TaskScope {
         Ok(())
     }
 
-    /// Wraps a future so that it holds a slot of the scope, and ends with the scope.
+    /// Wraps a future so that it counts towards the scope's task limit, and is cancelled when the scope closes.
     fn own<F: Future<Output = ()> + Unpin>(
         &self,
         task: &'static str,
@@ -115,12 +115,12 @@ impl TaskScope {
         &self.runtime
     }
 
-    /// Completes when the scope is told to end; for tasks that clean up before they go.
+    /// Completes when the scope cancels its tasks. For tasks that clean up before they exit.
     pub async fn ended(&self) {
         self.cancelled.cancelled().await;
     }
 
-    /// Waits up to `grace` for the tasks to finish by themselves, then ends those that are left.
+    /// Waits up to `grace` for the tasks to finish by themselves, then cancels the remaining ones.
     pub async fn close(&self, grace: Duration) {
         self.tasks.close();
         if tokio::time::timeout(grace, self.tasks.wait())
@@ -138,7 +138,7 @@ impl TaskScope {
     }
 }
 
-/// One task's place in the scope; given back on drop.
+/// Counts one running task towards its scope's limit, until dropped.
 struct Slot(Arc<AtomicUsize>);
 
 impl Slot {

@@ -23,7 +23,7 @@ impl<T> Settings<T> {
         self.0.load()
     }
 
-    /// The current settings, for a holder that keeps them unchanged, such as a connection.
+    /// A snapshot of the current settings that later reloads do not change, for a long-lived user such as a connection.
     pub fn keep(&self) -> Arc<T> {
         self.0.load_full()
     }

@@ -14,7 +14,7 @@ pub struct Rate {
 /// A token bucket. Spending costs a subtraction and a comparison; it refills from the clock only when it is empty.
 #[derive(Clone, Copy, Debug)]
 pub struct TokenBucket {
-    // Negative: a debt.
+    // The tokens left; negative when the caller has overdrawn the bucket.
     left: i64,
     filled: Instant,
 }
@@ -41,7 +41,7 @@ impl Rate {
 // === impl TokenBucket ===
 
 impl TokenBucket {
-    /// A full bucket.
+    /// Creates a full token bucket.
     pub fn new(rate: Rate, now: Instant) -> Self {
         Self {
             left: rate.burst.into(),
@@ -49,8 +49,9 @@ impl TokenBucket {
         }
     }
 
-    /// Spends tokens, going into debt if necessary, and returns how long to pause. A caller that pauses spends at most
-    /// the burst, the rate and one overdraft.
+    /// Spends tokens, overdrawing the bucket if necessary, and returns how long the caller must pause.
+    ///
+    /// A caller that pauses as told spends at most the burst, plus the rate over time, plus one overdraft.
     pub fn spend(&mut self, rate: Rate, tokens: usize, now: Instant) -> Option<Duration> {
         let tokens = i64::try_from(tokens).unwrap_or(i64::MAX);
         // The burst may have been lowered since the last call.

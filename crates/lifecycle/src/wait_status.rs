@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The current wait of a node, for its log, its readiness probe and its supervisor. Cheap to clone.
+/// The step that a node is currently waiting for, shown in its log, readiness probe and supervisor. Cheap to clone.
 ///
 /// Start-up, drain and shutdown are sequences of steps, so there is one wait at a time.
 #[derive(Clone, Debug, Default)]
 pub struct WaitStatus(watch::Sender<Option<Wait>>);
 
-/// One wait.
+/// A start-up, drain or shutdown step that the node is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// Completes "waiting for".
+    /// The text that follows "waiting for" in the status, such as "the store".
     pub target: &'static str,
     /// Why the last attempt failed; empty if that is not known.
     pub reason: String,
@@ -26,7 +26,7 @@ pub struct Wait {
 // === impl WaitStatus ===
 
 impl WaitStatus {
-    /// Starts a wait and ends the previous one. `target` completes "waiting for".
+    /// Starts a wait and ends the previous one. `target` is the text that follows "waiting for" in the status.
     pub fn begin(&self, target: &'static str) {
         self.0.send_replace(Some(Wait {
             target,
@@ -58,7 +58,7 @@ impl WaitStatus {
 // === impl Wait ===
 
 impl Wait {
-    /// How long it has lasted.
+    /// How long the node has been waiting for this step.
     pub fn elapsed(&self) -> Duration {
         self.since.elapsed()
     }

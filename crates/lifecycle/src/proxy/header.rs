@@ -4,17 +4,17 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// §2.1: the longest line of version 1, with its end.
+/// Maximum size of a version 1 header, including its CRLF (§2.1).
 const MAX_V1_BYTES: usize = 107;
 /// Maximum size of a version 2 header. Senders stay within 536 bytes (§2), except for certificate details.
 const MAX_V2_BYTES: usize = 4096;
-/// §2.1
+/// The signature that starts a version 1 header (§2.1).
 const V1: &[u8] = b"PROXY ";
-/// §2.2
+/// The signature that starts a version 2 header (§2.2).
 const V2: &[u8] = b"\r\n\r\n\0\r\nQUIT\n";
-/// §2.2: signature, version and command, family and protocol, length.
+/// Size of the fixed part of a version 2 header: signature, version and command, family and protocol, length (§2.2).
 const V2_START: usize = 16;
-/// §2.2: the TLV type of the checksum (§2.2.3).
+/// The TLV type of the checksum in a version 2 header (§2.2.3).
 const CRC32C: u8 = 0x03;
 
 /// The origin of a proxied connection.
@@ -32,28 +32,28 @@ pub struct HeaderReader {
     seen: Vec<u8>,
 }
 
-/// The result of parsing one chunk.
+/// The result of parsing one chunk of a connection's PROXY header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ParseProgress {
-    /// How many of its bytes belong to the header.
+    /// Number of bytes of the chunk that belong to the header.
     pub bytes: usize,
     /// The connection's origin, once the header is complete.
     pub source: Option<Source>,
 }
 
-/// Why something is not a header. The connection is to be aborted (§2.1).
+/// Why a connection's first bytes are not a valid PROXY header. The connection must be aborted (§2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
-    /// It starts with neither version's signature.
-    #[error("there is no PROXY header")]
+    /// The input starts with neither version's signature.
+    #[error("the connection does not start with a PROXY header")]
     Missing,
-    /// It is longer than allowed.
+    /// The header is longer than allowed.
     #[error("the PROXY header is too long")]
     TooLong,
-    /// It violates the format.
+    /// The header violates the format.
     #[error("the PROXY header is malformed")]
     Malformed,
-    /// Its checksum is wrong (§2.2.3).
+    /// The header's checksum is wrong (§2.2.3).
     #[error("the checksum of the PROXY header is wrong")]
     Checksum,
 }
@@ -98,7 +98,7 @@ impl HeaderReader {
         }
     }
 
-    /// §2.1
+    /// Parses the buffered bytes as a version 1 text header (§2.1); `None` if it is incomplete.
     fn line(&self) -> Result<Option<Source>, HeaderError> {
         match self.seen.strip_suffix(b"\r\n") {
             Some(line) => read_line(line).map(Some).ok_or(HeaderError::Malformed),
@@ -107,7 +107,7 @@ impl HeaderReader {
         }
     }
 
-    /// §2.2
+    /// Parses the buffered bytes as a version 2 binary header (§2.2); `None` if it is incomplete.
     fn block(&self) -> Result<Option<Source>, HeaderError> {
         let Some(start) = self.seen.first_chunk::<V2_START>() else {
             return Ok(None);
@@ -156,7 +156,7 @@ impl HeaderReader {
     }
 }
 
-/// Reads a line of version 1 without its end.
+/// Parses a version 1 header line without its CRLF.
 fn read_line(line: &[u8]) -> Option<Source> {
     let line = std::str::from_utf8(line).ok()?.strip_prefix("PROXY ")?;
     if line == "UNKNOWN" || line.starts_with("UNKNOWN ") {
@@ -212,7 +212,7 @@ fn read_addresses(family: u8, rest: &[u8]) -> Option<(Source, &[u8])> {
     }
 }
 
-/// RFC 4960, Appendix B. Headers are short and most have no checksum: no table is worth its memory.
+/// Computes CRC-32C (RFC 4960, Appendix B) without a lookup table, since headers are short and most have no checksum.
 fn crc32c(bytes: impl Iterator<Item = u8>) -> u32 {
     let step = |sum: u32, _| (sum >> 1) ^ (0x82f6_3b78 & (sum & 1).wrapping_neg());
     !bytes.fold(!0, |sum, byte| (0..8).fold(sum ^ u32::from(byte), step))

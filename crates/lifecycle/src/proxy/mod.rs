@@ -93,7 +93,7 @@ pub async fn accept(mut socket: TcpStream, proxy: SocketAddr, header: ProxyHeade
     Proxied { proxy, outcome }
 }
 
-/// Reads the header and not a byte more: what follows is the client's.
+/// Reads exactly the PROXY header from the socket, and leaves the client's data after it unread.
 async fn read(socket: &mut TcpStream, header: ProxyHeader) -> Result<Source, ProxyError> {
     let mut reader = HeaderReader::default();
     let mut buffer = [0; PEEK_BYTES];
