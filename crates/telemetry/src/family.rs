@@ -13,17 +13,17 @@ use crate::measure::{Counter, Gauge, Histogram, Measure, Seconds};
 
 /// Maximum number of values of a label that is not an enum.
 pub(crate) const NAMES: usize = 32;
-/// The label value for all further values.
+/// The label value that stands for all values beyond the limit.
 pub(crate) const OTHER: &str = "other";
 
-/// One handle for each combination of label values.
+/// A metric with one handle, and so one series, for each combination of label values.
 #[derive(Clone, Debug)]
 pub struct Family<M, L> {
     members: Arc<[M]>,
     labels: PhantomData<fn(L)>,
 }
 
-/// Families by a label with configured values, such as the hosts: at most 32, and `other` for the rest.
+/// Metric families keyed by a configured name, such as the host. At most 32 names; the rest share the label `other`.
 #[derive(Clone, Debug)]
 pub struct ByName<M, L> {
     families: Arc<HashMap<Box<str>, Family<M, L>>>,
@@ -68,7 +68,7 @@ impl<M: Measure, L: Labels> Family<M, L> {
         }
     }
 
-    /// The handle of one combination.
+    /// The metric handle for one combination of label values.
     #[expect(
         clippy::indexing_slicing,
         reason = "a member exists for each combination of values"
@@ -77,12 +77,12 @@ impl<M: Measure, L: Labels> Family<M, L> {
         &self.members[labels.index()]
     }
 
-    /// All handles.
+    /// The metric handles of all combinations of label values.
     pub fn members(&self) -> impl Iterator<Item = &M> {
         self.members.iter()
     }
 
-    /// Its series, with `further` labels before its own.
+    /// The family's series, with the `further` labels before the family's own labels.
     pub(crate) fn series(&self, further: &[(&str, &str)]) -> Vec<Series<M>> {
         let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
         let labelled = |(labels, member): (L, &M)| {
@@ -146,7 +146,7 @@ impl<M: Measure, L: Labels> ByName<M, L> {
         }
     }
 
-    /// The family of one name, or that of all others.
+    /// The metric family for `name`, or the shared `other` family if the name has none of its own.
     pub fn of(&self, name: &str) -> &Family<M, L> {
         self.families.get(name).unwrap_or(&self.other)
     }

@@ -20,7 +20,7 @@ pub struct DynamicFamily<M, L> {
 
 type ByValue<M, L> = BTreeMap<Box<str>, Family<M, L>>;
 
-/// The Prometheus collector of these families.
+/// The Prometheus collector of a metric whose label values appear at run time.
 pub(crate) struct DynamicCollector<M, L> {
     growing: DynamicFamily<M, L>,
     label: &'static str,
@@ -65,7 +65,7 @@ impl<M: Measure, L: Labels> DynamicFamily<M, L> {
 }
 
 impl DynamicFamily<Gauge, ()> {
-    /// Replaces all series with these values. `other` gets the minimum of those after the first 32.
+    /// Replaces all series with these label values and readings. Beyond 32, `other` gets the minimum of the rest.
     pub fn set_all(&self, values: &[(&str, i64)]) {
         let mut least = BTreeMap::new();
         for &(value, measured) in values {

@@ -37,7 +37,7 @@ impl MaxGauge {
     }
 }
 
-/// 0 for 0; else one more than the exponent of the next power of two.
+/// The bucket of a value: 0 for 0, otherwise one more than the exponent of the next power of two.
 fn class(value: usize) -> usize {
     let power = value.checked_next_power_of_two().unwrap_or(usize::MAX);
     let class = if value == 0 {

@@ -7,7 +7,7 @@ pub trait Label: Copy + std::fmt::Debug + Send + Sync + 'static {
     /// All values, in the order of [`Label::index`].
     const VALUES: &'static [Self];
 
-    /// This value as it is exposed.
+    /// The label value as it appears in the Prometheus output.
     fn value(self) -> &'static str;
 
     /// The position of this value in [`Label::VALUES`].
@@ -17,7 +17,7 @@ pub trait Label: Copy + std::fmt::Debug + Send + Sync + 'static {
 /// The label set of a family. A tuple of labels has every combination of their values; a custom type lists only the
 /// valid combinations.
 pub trait Labels: Copy + 'static {
-    /// The names.
+    /// The names of the labels.
     const NAMES: &'static [&'static str];
 
     /// All combinations, in the order of [`Labels::index`].
@@ -74,7 +74,7 @@ macro_rules! tuple_of_labels {
             fn index(self) -> usize {
                 let ($($value,)+) = self;
                 let digits = [$(($value.index(), $label::VALUES.len())),+];
-                // The first is the lowest digit.
+                // Treat the labels as digits of a mixed-radix number, with the first label as the lowest digit.
                 digits.iter().rev().fold(0, |index, (digit, size)| index * size + digit)
             }
         }

@@ -18,7 +18,7 @@ use crate::log_writer::{LogWriter, RateLimit};
 /// The level filter of the process-wide log.
 static FILTER: OnceLock<reload::Handle<EnvFilter, Registry>> = OnceLock::new();
 
-/// The rate limit of that log.
+/// The rate limit of the process-wide log.
 static RATE_LIMIT: OnceLock<RateLimit> = OnceLock::new();
 
 /// `[log]`: level and format of the log on standard error.
@@ -56,7 +56,7 @@ pub enum LogError {
     #[error("log.level: cannot be changed: {0}")]
     Ended(#[from] reload::Error),
     /// Logging was set up before.
-    #[error("logging is already set up")]
+    #[error("bug: logging is already set up")]
     Twice(#[from] TryInitError),
 }
 
@@ -126,7 +126,7 @@ where
 {
     let lines = fmt::layer()
         .with_writer(writer)
-        // It would report a failed write with another write, and panic.
+        // The layer would report a failed write to standard error with another such write, which panics.
         .log_internal_errors(false)
         .with_ansi(false);
     match format {

@@ -10,14 +10,14 @@ use tracing_subscriber::fmt::MakeWriter;
 
 use crate::escape;
 
-/// The output budget of one log statement between two calls of [`RateLimit::reset`].
+/// Maximum number of lines that one log statement may write between two calls of [`RateLimit::reset`].
 const MAX_LINES: u64 = 100;
 const MAX_BYTES: usize = 64 * 1024;
 
-/// Prefix of the audit log's target. Only authenticated operators cause its lines, and it has to be complete.
+/// Prefix of the audit log's target. It is not rate-limited: it must be complete, and only operators cause its lines.
 const AUDIT_TARGET: &str = "rookery_admin";
 
-/// Usage by log statement. The number of statements in the binary bounds the map.
+/// Counts the lines and bytes that each log statement has written. The statements in the binary bound the map's size.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RateLimit(Arc<Mutex<HashMap<&'static str, Usage>>>);
 
@@ -28,7 +28,7 @@ struct Usage {
     suppressed: u64,
 }
 
-/// Wraps the log's destination.
+/// Wraps the log's destination, to escape and rate-limit each line.
 pub(crate) struct LogWriter<M> {
     pub(crate) destination: M,
     pub(crate) limit: RateLimit,
@@ -36,11 +36,11 @@ pub(crate) struct LogWriter<M> {
     pub(crate) colour: bool,
 }
 
-/// Writes one event. The formatter passes the whole line in one call.
+/// Writes one log event. The formatter passes the whole line in one call.
 pub(crate) struct EventWriter<'a, M> {
     log: &'a LogWriter<M>,
     level: Level,
-    /// The statement to charge, unless it is exempt from the limit.
+    /// The log statement whose rate limit this line counts towards; `None` if the line is exempt.
     statement: Option<&'static str>,
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use prometheus::proto;
 
-/// A metric type.
+/// A handle to one metric series: a counter, gauge or histogram.
 pub trait Measure: Clone + Send + Sync + 'static {
     /// The Prometheus type of its series.
     #[doc(hidden)]
@@ -80,17 +80,17 @@ struct Buckets {
 // === impl Counter ===
 
 impl Counter {
-    /// Counts one.
+    /// Adds 1 to the counter.
     pub fn increment(&self) {
         self.add(1);
     }
 
-    /// Counts `n`.
+    /// Adds `n` to the counter.
     pub fn add(&self, n: u64) {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// The count so far.
+    /// The counter's current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
@@ -123,7 +123,7 @@ impl Gauge {
         self.0.fetch_add(n, Ordering::Relaxed);
     }
 
-    /// The value now.
+    /// The gauge's current value.
     pub fn get(&self) -> i64 {
         self.0.load(Ordering::Relaxed)
     }

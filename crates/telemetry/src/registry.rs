@@ -1,4 +1,4 @@
-//! The registry of one node's metrics, and the list of what it holds.
+//! The registry of one node's metrics, and their descriptions for the metrics reference.
 
 use std::any::{Any, TypeId};
 use std::collections::HashMap;
@@ -20,15 +20,15 @@ use crate::measure::{Counter, Gauge, Histogram, Measure};
 /// What kind of metric a family is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// Only ever rises.
+    /// A value that only rises.
     Counter,
-    /// Rises and falls.
+    /// A value that rises and falls.
     Gauge,
     /// Counts observations in buckets.
     Histogram,
 }
 
-/// One family as the reference lists it.
+/// One metric family, as the metrics reference lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     /// The full name, with the prefix `rookery_`.
@@ -41,7 +41,7 @@ pub struct Description {
     pub help: &'static str,
 }
 
-/// The registry of one node. Cheap to clone; all clones are the same registry.
+/// The metrics registry of one node. Cheap to clone; all clones are the same registry.
 ///
 /// Registering a name twice is a bug: the second handle works but is not exposed, and an error is logged (which fails
 /// the test that builds all metrics).
@@ -65,7 +65,7 @@ impl Registry {
         Self::default()
     }
 
-    /// A counter without labels. `name` comes without the prefix.
+    /// Registers a counter without labels. `name` omits the prefix `rookery_`.
     pub fn counter(&self, name: &'static str, help: &'static str) -> Counter {
         self.family::<Counter, ()>(name, help).get(()).clone()
     }
@@ -160,7 +160,7 @@ impl Registry {
         family
     }
 
-    /// Families by a label whose values the configuration gives.
+    /// Registers a metric with a `label` whose `values` come from the configuration, such as the hosts.
     pub fn by_name<M: Measure, L: Labels>(
         &self,
         name: &'static str,
@@ -206,14 +206,14 @@ impl Registry {
         String::from_utf8(text).unwrap_or_default()
     }
 
-    /// The families, by name, for the reference.
+    /// Describes all registered metrics, sorted by name, for the metrics reference.
     pub fn descriptions(&self) -> Vec<Description> {
         let mut list = self.inner.descriptions.lock().clone();
         list.sort_by(|a, b| a.name.cmp(&b.name));
         list
     }
 
-    /// Families by a label whose values appear at run time, such as the peers of a cluster.
+    /// Registers a metric with a `label` whose values appear at run time, such as the peers of a cluster.
     pub fn growing<M: Measure, L: Labels>(
         &self,
         name: &'static str,
@@ -266,6 +266,8 @@ fn full_name(name: &str) -> String {
     format!("rookery_{name}")
 }
 
+/// Builds the Prometheus descriptor of a metric.
+///
 /// # Errors
 /// When Prometheus rejects the name or a label, or the help is empty.
 fn desc(

@@ -71,7 +71,7 @@ impl Span {
     }
 }
 
-/// The span that the caller runs [`under`].
+/// The current trace span, as set by [`under`] or [`running_under`].
 pub fn current() -> Option<Span> {
     Context::map_current(|context| context.get::<Span>().cloned())
 }

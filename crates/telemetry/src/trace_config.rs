@@ -20,7 +20,7 @@ pub struct TracingConfig {
     pub headers_file: Option<PathBuf>,
 }
 
-/// A setting that cannot be used.
+/// An invalid `[tracing]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TracingConfigError {
     /// The endpoint is not a valid URL.
@@ -48,7 +48,7 @@ impl TracingConfig {
     /// Checks the settings without contacting the collector.
     ///
     /// # Errors
-    /// With the first setting that cannot be used.
+    /// Returns the first invalid setting.
     pub fn validate(&self) -> Result<(), TracingConfigError> {
         let endpoint = &self.endpoint;
         let host = endpoint

@@ -52,7 +52,7 @@ impl Tracer {
         registry.shared(|_| Self::default())
     }
 
-    /// Makes this the tracer of a node. To be called before any part of the node asks for it.
+    /// Makes this the node's tracer. Call it before any subsystem gets the tracer from the registry.
     pub fn install(self, registry: &Registry) {
         registry.shared(|_| self);
     }
