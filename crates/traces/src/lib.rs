@@ -36,13 +36,13 @@ const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const WARNING_INTERVAL: Duration = Duration::from_secs(300);
 
 label! {
-    /// The outcome for a span.
+    /// The result of exporting a trace span.
     enum SpanResult("result") {
-        /// The collector has it.
+        /// The collector accepted the span.
         Exported = "exported",
-        /// The collector was not reached, or refused it.
+        /// The collector was unreachable, or refused the span.
         Failed = "failed",
-        /// The queue was full.
+        /// The span was dropped because the export queue was full.
         Dropped = "dropped",
     }
 }
@@ -90,7 +90,7 @@ pub fn start(
         return Ok(());
     }
     let collector = {
-        // The channel belongs to the runtime on which it is made.
+        // The gRPC channel runs on the runtime on which it is created, so create it on the control runtime.
         let _entered = control.enter();
         collector(config)
     };
@@ -111,7 +111,7 @@ pub fn start(
     let provider = SdkTracerProvider::builder()
         .with_span_processor(queue)
         .with_resource(resource)
-        // Decided by the tracer before there is a span.
+        // Sample every span here: the tracer makes the sampling decision before it creates one.
         .with_sampler(Sampler::AlwaysOn)
         .build();
     Tracer::new(&provider, config.one_in).install(registry);
@@ -127,7 +127,7 @@ pub fn start(
 /// Checks that the collector's headers file can be read.
 ///
 /// # Errors
-/// When it cannot.
+/// When the headers file cannot be read, or has an invalid line.
 pub fn check(config: &TracingConfig) -> Result<(), TracingConfigError> {
     let file = config.headers_file.as_deref();
     let file = file.filter(|_| config.enabled);
@@ -158,7 +158,7 @@ fn headers(path: &Path) -> Result<MetadataMap, TracingConfigError> {
     let text =
         fs::read_to_string(path).map_err(|error| unusable(format!("cannot be read: {error}")))?;
     let header = |(index, line): (usize, &str)| -> Result<(String, String), TracingConfigError> {
-        // Not the line itself: it may hold a secret.
+        // Report only the line number, because the line may hold a secret.
         let wrong = || unusable(format!("has no \"name: value\" in line {}", index + 1));
         let (name, value) = line.split_once(':').ok_or_else(wrong)?;
         Ok((name.trim().to_lowercase(), value.trim().to_owned()))
