@@ -13,16 +13,16 @@ use crate::sessions::{SessionView, Sessions};
 /// A feature's in-memory state for an account whose home is on this node. It is loaded with the roster, so access
 /// never waits for the store.
 ///
-/// Most accounts have none, and those cost nothing.
+/// Most accounts have no such state, and then the feature uses no memory for them.
 pub trait AccountData: Any + Send + Sync + fmt::Debug + Sized {
-    /// The kind of the records that it is built from; unique among features.
+    /// The kind of stored records that this state is built from. No two features may use the same kind.
     const KIND: &'static str;
 
-    /// Builds the state from the records of this kind; `None` if there is nothing to keep.
+    /// Builds the state from the account's stored records of this kind. Returns `None` if the account needs no state.
     ///
     /// # Errors
-    /// A record cannot be read. The account is not served until it can, because a filter must not forget whom to
-    /// block.
+    /// A record cannot be read. The account is not served until the record is readable, because otherwise a filter
+    /// could let blocked senders through.
     fn read(records: &[Datum]) -> Result<Option<Self>, StoreError>;
 }
 
@@ -36,7 +36,7 @@ pub struct FeatureState {
 #[derive(Clone)]
 struct StateEntry {
     of: TypeId,
-    /// Its serialiser; `None` for state that is built from records.
+    /// Serialises session data when the home moves. `None` for account data, which is reloaded from the store.
     writing: Option<&'static Serializer>,
     data: Arc<dyn Any + Send + Sync>,
 }
@@ -50,13 +50,13 @@ pub struct StateUpdate {
 
 /// The roster of an account, as features see it.
 pub trait Roster: Send + Sync + fmt::Debug {
-    /// Whether the bare address of `jid` is among the contacts that clients see (RFC 6121 §2).
+    /// Whether the bare JID of `jid` is a roster item that is visible to clients (RFC 6121 §2).
     fn lists(&self, jid: &Jid) -> bool;
 
     /// The subscription state of the bare address of `jid`; `none` if it is not in the roster.
     fn subscription(&self, jid: &Jid) -> Subscription;
 
-    /// Whether the contact with the bare address of `jid` is in this group; with `None`, whether any is.
+    /// Whether the contact `jid` is in this roster group. With `None`, whether the group has any contact.
     fn is_in_group(&self, jid: Option<&Jid>, group: &str) -> bool;
 
     /// The contacts that receive the account's presence.
@@ -70,22 +70,23 @@ pub trait Roster: Send + Sync + fmt::Debug {
 #[derive(Clone, Copy, Debug)]
 pub struct EmptyRoster;
 
-/// The account whose home handles a stanza: the recipient, or the sender of a stanza to a host.
+/// A read-only view of the account whose home handles a stanza. That is the recipient, or the sender if the stanza
+/// is addressed to a host.
 #[derive(Clone, Copy, Debug)]
 pub struct AccountView<'a> {
-    /// Its bare JID.
+    /// The account's bare JID.
     pub jid: &'a BareJid,
-    /// The fence of its home, which every write to its records needs.
+    /// The fencing token of the account's home. Writes carry it, so that the store can reject those of a former home.
     pub fence: Fence,
     /// The features' state for the account.
     pub kept: &'a FeatureState,
-    /// Its contacts.
+    /// The account's roster.
     pub roster: &'a dyn Roster,
-    /// Its sessions.
+    /// The account's bound sessions.
     pub sessions: &'a dyn Sessions,
-    /// Whether it has an available resource.
+    /// Whether the account has an available resource.
     pub available: bool,
-    /// The time, in unix milliseconds.
+    /// The current time, in unix milliseconds.
     pub now: u64,
 }
 
@@ -141,14 +142,14 @@ impl FeatureState {
         item.data.downcast_ref()
     }
 
-    /// Applies an update.
+    /// Replaces or removes the state of the one feature that the update is for.
     pub fn apply(&mut self, StateUpdate { of, item }: StateUpdate) {
         self.list.retain(|kept| kept.of != of);
         self.list.extend(item);
         self.list.shrink_to_fit();
     }
 
-    /// Replaces the state that is built from records, after they were reloaded.
+    /// Replaces the account data with a copy that was reloaded from the store. Session data is preserved.
     pub fn read_again(&mut self, recorded: Self) {
         self.list.retain(|item| item.writing.is_some());
         self.list.extend(recorded.list);
@@ -160,7 +161,7 @@ impl FeatureState {
         self.list.is_empty()
     }
 
-    /// Adds the entries of `other` whose types are missing here.
+    /// Takes over the state of each feature that has state in `other` but none in `self`.
     pub fn add_missing(&mut self, other: Self) {
         let is_here = |item: &StateEntry| self.list.iter().any(|here| here.of == item.of);
         let missing: Vec<StateEntry> = (other.list.into_iter())
@@ -170,7 +171,7 @@ impl FeatureState {
         self.list.shrink_to_fit();
     }
 
-    /// Serialises the state that is not built from records.
+    /// Serialises the session data, for moving the home to another node. Account data is already in the store.
     pub fn write_down(&self) -> Vec<SerializedState> {
         let written = |item: &StateEntry| Some(item.writing?.write_down(&*item.data));
         self.list.iter().filter_map(written).collect()

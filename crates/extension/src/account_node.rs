@@ -4,15 +4,15 @@ use rookery_xml::Element;
 
 use crate::iq::{Answer, IqContext};
 
-/// Answers service discovery about one node of accounts: only to their own sessions.
+/// Answers service discovery for a node that every account has. Only the account's own sessions may query it.
 pub trait AccountNode: Send + Sync + 'static {
-    /// The name of the node.
+    /// The name of the service discovery node.
     fn node(&self) -> &'static str;
 
-    /// Answers disco#info.
+    /// Answers a disco#info request for the node.
     fn info(&self, context: IqContext<'_>) -> Answer;
 
-    /// Answers disco#items.
+    /// Answers a disco#items request for the node.
     fn items(&self, context: IqContext<'_>) -> Answer;
 }
 
@@ -24,7 +24,7 @@ pub trait AccountNodes: Send + Sync + 'static {
     /// Answers disco#info. `None` if there is no such node.
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Answer>;
 
-    /// Answers disco#items.
+    /// Answers disco#items. `None` if the account has no such node.
     fn items(&self, node: &str, context: &IqContext<'_>) -> Option<Answer>;
 }
 
@@ -33,6 +33,6 @@ pub trait HostNodes: Send + Sync + 'static {
     /// Answers disco#info. `None` if the node is unknown to this handler.
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Element>;
 
-    /// Answers disco#items.
+    /// Answers disco#items. `None` if the node is unknown to this handler.
     fn items(&self, node: &str, context: &IqContext<'_>) -> Option<Element>;
 }

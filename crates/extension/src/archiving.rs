@@ -7,10 +7,11 @@ use crate::host::Host;
 
 /// Decides whether an account's messages with a contact go into its archive.
 ///
-/// Called synchronously for each message whose content qualifies. A panic keeps the message out of the archive,
-/// because unwanted archiving cannot be undone.
+/// Called synchronously for each message whose content is worth archiving. If the policy panics, the message is not
+/// archived, because unwanted archiving cannot be undone.
 pub trait Archiving: Send + Sync + 'static {
-    /// Whether messages with `contact` are archived: for one that the account sends, its `to`, for one that it
-    /// receives, its `from` (XEP-0441 §2.3.2, §2.3.3). `host` is that of the account.
+    /// Whether the account's messages with `contact` are archived (XEP-0441 §2.3.2, §2.3.3).
+    ///
+    /// `contact` is the `to` of a sent message or the `from` of a received one. `host` is the account's host.
     fn archives(&self, contact: &Jid, host: &Host, account: AccountView<'_>) -> bool;
 }

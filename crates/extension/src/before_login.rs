@@ -12,18 +12,18 @@ use crate::iq::IqMethod;
 
 /// Answers IQ requests of one namespace on streams that are not authenticated yet.
 ///
-/// Such streams have strict limits and no JID. No other stanza is answered on them.
+/// Unauthenticated streams have strict limits and no JID. The server answers only stanzas that have such a handler.
 pub trait BeforeLogin: Send + Sync + 'static {
-    /// The namespace of the payloads.
+    /// The namespace of the IQ payloads that this handler answers.
     fn namespace(&self) -> &'static str;
 
     /// The stream feature that advertises the handler.
     fn announcement(&self) -> Element;
 
-    /// Whether this host accepts such requests. `secure` is true on an encrypted stream.
+    /// Whether the handler is enabled for this host and stream. `secure` is true on an encrypted stream.
     fn is_open(&self, host: &Host, secure: bool) -> bool;
 
-    /// Answers one request. `peer` is the client's address, which names its connection.
+    /// Answers one request. `peer` is the client's socket address, which identifies its connection.
     fn handle(
         &self,
         method: IqMethod,

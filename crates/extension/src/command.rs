@@ -6,10 +6,10 @@ use crate::iq::{Answer, IqContext};
 
 /// An ad-hoc command. The host offers it to its own accounts.
 pub trait AdHocCommand: Send + Sync + 'static {
-    /// The node that names it.
+    /// The service discovery node that identifies the command.
     fn node(&self) -> &'static str;
 
-    /// Its human-readable name.
+    /// The command's human-readable name.
     fn name(&self) -> &'static str;
 
     /// Whether the sender may see and use the command.

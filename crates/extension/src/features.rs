@@ -83,7 +83,7 @@ impl Features {
         )
     }
 
-    /// The service discovery handler for this account node.
+    /// The service discovery handler for the owner-only account node with this name.
     pub fn account_node(&self, node: &str) -> Option<&dyn AccountNode> {
         let mut nodes = self.inner.account_nodes.iter().map(AsRef::as_ref);
         nodes.find(|known| known.node() == node)
@@ -99,12 +99,12 @@ impl Features {
         self.inner.host_nodes.iter().map(AsRef::as_ref)
     }
 
-    /// All commands.
+    /// All registered ad-hoc commands.
     pub fn commands(&self) -> impl Iterator<Item = &dyn AdHocCommand> {
         self.inner.commands.iter().map(AsRef::as_ref)
     }
 
-    /// The command that this node names.
+    /// The ad-hoc command that is registered for this service discovery node.
     pub fn command(&self, node: &str) -> Option<&dyn AdHocCommand> {
         self.commands().find(|command| command.node() == node)
     }
@@ -120,7 +120,7 @@ impl Features {
 
 /// Hooks that the home of an account calls.
 impl Features {
-    /// The kinds of records that are read with an account.
+    /// The kinds of stored records that must be loaded with an account to build its feature state.
     pub fn data_kinds(&self) -> &[&'static str] {
         &self.inner.kinds
     }
@@ -149,7 +149,7 @@ impl Features {
     /// required.
     ///
     /// # Errors
-    /// Required data cannot be read. The session must not continue without it.
+    /// Required session data cannot be read. The session must be closed, because a filter depends on that data.
     pub fn keep_again(&self, written: &[SerializedState]) -> Result<FeatureState, StoreError> {
         let mut kept = FeatureState::default();
         for it in written {
@@ -183,8 +183,8 @@ impl Features {
         self.ask_filters(|filter| filter.inbound(stanza, account))
     }
 
-    /// Whether any filter decides for each session separately, through [`reaches`](Self::reaches). A panic counts as
-    /// true.
+    /// Whether any filter needs to check this stanza for each session separately, through
+    /// [`reaches`](Self::reaches). If a filter panics, the result is true.
     pub fn judges_sessions(&self, stanza: &Stanza, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().any(|filter| {
             let asked = || filter.judges_sessions(stanza, account);
@@ -192,8 +192,8 @@ impl Features {
         })
     }
 
-    /// Whether a message or presence to the bare JID may reach `session`, or with `None`, may be stored offline. A
-    /// panic counts as false.
+    /// Whether a message or presence to the bare JID may be delivered to `session`, or with `None`, be stored
+    /// offline. If a filter panics, the result is false.
     pub fn reaches(
         &self,
         stanza: &Stanza,
@@ -206,7 +206,7 @@ impl Features {
         })
     }
 
-    /// Whether presence passes between the account and an address. A panic counts as false.
+    /// Whether the filters let the account exchange presence with an address. If one panics, the result is false.
     pub fn shares_presence(&self, with: &Jid, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().all(|filter| {
             let asked = || filter.shares_presence(with, account);
@@ -222,7 +222,7 @@ impl Features {
         })
     }
 
-    /// Whether an address gets the presence that a session broadcasts. A panic counts as false.
+    /// Whether the filters let an address receive a session's presence broadcast. If one panics, the result is false.
     pub fn shows_presence(&self, of: SessionView<'_>, to: &Jid, account: AccountView<'_>) -> bool {
         self.inner.filters.iter().all(|filter| {
             let asked =
@@ -231,7 +231,7 @@ impl Features {
         })
     }
 
-    /// Runs the filters in order, until one does not pass the stanza.
+    /// Runs the filters in order, and returns the first verdict that drops or bounces the stanza.
     fn ask_filters(&self, mut ask: impl FnMut(&dyn StanzaFilter) -> Verdict) -> Verdict {
         for filter in &self.inner.filters {
             let asked = AssertUnwindSafe(|| ask(&**filter));
@@ -244,17 +244,17 @@ impl Features {
         Verdict::Pass
     }
 
-    /// The features' orders for a presence broadcast.
+    /// Notifies the features of a presence broadcast, and returns the actions that they request.
     pub fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.presence(event, account))
     }
 
-    /// The features' orders for presence or a result from a client of a subscriber on another server.
+    /// Notifies the features of presence or an IQ result from a remote subscriber's client, and returns their actions.
     pub fn heard_from_contact(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.heard_from_contact(stanza, account))
     }
 
-    /// The features' orders for a client's reply to their query.
+    /// Notifies the features of a client's reply to a feature's IQ, and returns the actions that they request.
     pub fn answered(
         &self,
         session: &Jid,
@@ -265,7 +265,7 @@ impl Features {
         self.react(|events| events.answered(session, tag, answer, account))
     }
 
-    /// The features' orders for the newly discovered capabilities of a client.
+    /// Notifies the features of a client's newly discovered capabilities, and returns the actions that they request.
     pub fn learned(
         &self,
         session: &Jid,
@@ -280,12 +280,12 @@ impl Features {
         self.react(|events| events.admitted(contact, account))
     }
 
-    /// The features' orders before a client's stanza goes to another server.
+    /// Notifies the features that a client's stanza is about to go to another server, and returns their actions.
     pub fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.sent_to_other_server(stanza, account))
     }
 
-    /// The orders of the feature that understands the payload of a presence probe, if any.
+    /// Offers a presence probe to the features, and returns the actions of the first that understands its payload.
     pub fn probed(&self, probe: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
@@ -294,7 +294,7 @@ impl Features {
         })
     }
 
-    /// The orders of the feature that recognises a subscription request as pre-approved, if any.
+    /// Offers a subscription request to the features, and returns the actions of the first that finds it pre-approved.
     pub fn requested(&self, request: &Stanza, account: AccountView<'_>) -> Option<Vec<Order>> {
         let mut events = self.inner.events.iter();
         events.find_map(|events| {
@@ -303,7 +303,7 @@ impl Features {
         })
     }
 
-    /// The features' orders for the removal of another account.
+    /// Notifies the features that another account was removed, and returns the actions that they request.
     pub fn removed(&self, somebody: &BareJid, account: AccountView<'_>) -> Vec<Order> {
         self.react(|events| events.removed(somebody, account))
     }
@@ -318,17 +318,17 @@ impl Features {
             .collect()
     }
 
-    /// The features' orders for messages that no attended client has received.
+    /// Notifies the features of messages that have reached no actively used client, and returns their actions.
     pub fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order> {
         self.call(|waiting| waiting.waits(messages, account))
     }
 
-    /// The features' orders for a session that was in rooms and ended while it waited for its client.
+    /// Notifies the features that a session in MUC rooms ended because it was not resumed, and returns their actions.
     pub fn expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<Order> {
         self.call(|waiting| waiting.expired(session, account))
     }
 
-    /// The features' orders for an IQ reply from another entity.
+    /// Notifies the features of an IQ reply to the account, such as from a push service, and returns their actions.
     pub fn answered_from_outside(
         &self,
         from: &Jid,
@@ -339,7 +339,7 @@ impl Features {
         self.call(|waiting| waiting.answered(from, id, answer, account))
     }
 
-    /// Collects the orders of all notifiers, and skips those that panic.
+    /// Collects the actions of all handlers for waiting messages, and skips the handlers that panic.
     fn call(&self, ask: impl Fn(&dyn WaitingMessageHandler) -> Vec<Order>) -> Vec<Order> {
         let waiting = self.inner.waiting.iter();
         waiting
@@ -406,7 +406,7 @@ fn failed(_: Box<dyn Any + Send>) -> Result<Option<Element>, StanzaError> {
     Err(StanzaError::new(Condition::InternalServerError))
 }
 
-/// Wraps an answer so that a later panic becomes `internal-server-error`.
+/// Wraps an answer so that a panic in its asynchronous part is answered with `internal-server-error`.
 fn contained(answer: Answer) -> Answer {
     match answer {
         Answer::Now(_) => answer,

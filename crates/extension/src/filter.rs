@@ -31,14 +31,14 @@ pub trait StanzaFilter: Send + Sync + 'static {
         Verdict::Pass
     }
 
-    /// Whether the filter decides for each session separately about a message or presence to the bare JID. If so,
-    /// [`inbound`](Self::inbound) passes it and [`reaches`](Self::reaches) is called.
+    /// Whether the filter checks this message or presence to the bare JID for each session separately. If so,
+    /// [`inbound`](Self::inbound) must pass the stanza, and [`reaches`](Self::reaches) decides.
     fn judges_sessions(&self, _stanza: &Stanza, _account: AccountView<'_>) -> bool {
         false
     }
 
-    /// Whether a message or presence to the bare JID may reach the session, or with `None`, may be stored offline.
-    /// Called only if a filter decides for each session.
+    /// Whether a message or presence to the bare JID may be delivered to the session, or with `None`, be stored
+    /// offline. Called only if some filter asked to check the stanza per session.
     fn reaches(
         &self,
         _stanza: &Stanza,
@@ -48,7 +48,7 @@ pub trait StanzaFilter: Send + Sync + 'static {
         true
     }
 
-    /// Whether presence passes between the account and this address by broadcast and probe.
+    /// Whether the account may exchange presence broadcasts and probes with this address.
     fn shares_presence(&self, _with: &Jid, _account: AccountView<'_>) -> bool {
         true
     }

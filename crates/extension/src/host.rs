@@ -18,9 +18,9 @@ pub enum ContactKind {
     Feedback,
     /// Sales and marketing.
     Sales,
-    /// Security problems.
+    /// Reports of security problems.
     Security,
-    /// The state of the service.
+    /// Information about the status of the service.
     Status,
     /// Help for users.
     Support,
@@ -45,9 +45,9 @@ pub struct Uploads {
 /// A virtual host and its settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
-    /// Its address: a bare JID that is only a domain.
+    /// The host's JID, which consists of only the domain.
     pub jid: BareJid,
-    /// Its contact addresses.
+    /// The contact addresses of the host's operator (XEP-0157).
     pub contacts: Contacts,
     /// Whether anonymous login is allowed (RFC 4505).
     pub anonymous: bool,
@@ -55,25 +55,25 @@ pub struct Host {
     pub anonymous_federation: bool,
     /// Whether in-band registration is open (XEP-0077).
     pub registration: bool,
-    /// Whether users invited by one of its accounts may register (XEP-0445).
+    /// Whether users may register with an invitation from an account of this host (XEP-0445).
     pub invitations: bool,
-    /// Whether its users find each other by what is in their vCards (XEP-0055).
+    /// Whether the host's users can search for each other by vCard fields (XEP-0055).
     pub user_search: bool,
-    /// Whether messages of its accounts are archived (XEP-0313).
+    /// Whether the messages of the host's accounts are archived (XEP-0313).
     pub archive: bool,
-    /// Whether its accounts may have privacy lists (XEP-0016).
+    /// Whether the host's accounts may have privacy lists (XEP-0016).
     pub privacy_lists: bool,
     /// URIs of outage status documents (XEP-0455).
     pub outages: Vec<String>,
-    /// Its upload settings, if uploads are enabled.
+    /// The host's file upload settings, if uploads are enabled.
     pub uploads: Option<Uploads>,
-    /// The components that it lists in service discovery (XEP-0030 §4): see [`Hosts::with_components`].
+    /// The component domains that the host lists in service discovery (XEP-0030 §4): see [`Hosts::with_components`].
     pub components: Vec<String>,
-    /// The privileges of components over its accounts, by component domain.
+    /// The privileges that components have over the host's accounts, by component domain (XEP-0356).
     pub privileged: BTreeMap<String, Privileges>,
 }
 
-/// All hosts of the server, and the domains beside them that components serve. Cheap to clone.
+/// All virtual hosts of the server, and the domains of its components. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct Hosts {
     by_name: Arc<BTreeMap<String, Arc<Host>>>,
@@ -110,7 +110,7 @@ impl Host {
         self.privileged.get(from.domain()).filter(|_| is_component)
     }
 
-    /// Its domain.
+    /// The host's domain name.
     pub fn name(&self) -> &str {
         self.jid.domain()
     }
@@ -135,8 +135,10 @@ impl Hosts {
         Self { has_others, ..self }
     }
 
-    /// Adds the prepared domains of components (XEP-0114), connected or not. A host lists those that are its
-    /// subdomains, and those that are no host's subdomain.
+    /// Adds the normalised domains of components (XEP-0114), connected or not.
+    ///
+    /// In service discovery, a host lists the components that are its subdomains. A component that is no host's
+    /// subdomain is listed by every host.
     #[must_use]
     pub fn with_components(self, domains: impl IntoIterator<Item = String>) -> Self {
         let components: BTreeSet<String> = domains.into_iter().collect();
@@ -166,7 +168,7 @@ impl Hosts {
         }
     }
 
-    /// Grants components privileges over the accounts of the hosts that list them.
+    /// Grants each component its privileges over the accounts of the hosts that list it in service discovery.
     #[must_use]
     pub fn with_privileges(self, privileges: &BTreeMap<String, Privileges>) -> Self {
         let by_name = self.by_name.iter().map(|(name, host)| {
@@ -185,21 +187,21 @@ impl Hosts {
         }
     }
 
-    /// Whether a component, or with federation another server, handles this prepared domain.
+    /// Whether this normalised domain belongs to a component or, if federation is on, to a remote server.
     pub fn is_component(&self, domain: &str) -> bool {
         if self.has_others {
             return !self.by_name.contains_key(domain);
         }
-        // Mostly there are none.
+        // Most servers have no components, so skip the lookup.
         !self.components.is_empty() && self.components.contains(domain)
     }
 
-    /// Whether a prepared domain is one of this server's hosts or components.
+    /// Whether a normalised domain is one of this server's hosts or components.
     pub fn serve(&self, domain: &str) -> bool {
         self.by_name.contains_key(domain) || self.components.contains(domain)
     }
 
-    /// The host of a prepared domain.
+    /// Looks up the virtual host for a normalised domain.
     pub fn get(&self, domain: &str) -> Option<&Arc<Host>> {
         self.by_name.get(domain)
     }

@@ -7,7 +7,7 @@ use rookery_stanza::{Stanza, StanzaError};
 use crate::account::AccountView;
 use crate::host::Host;
 
-/// Takes messages and presence that are addressed to a host.
+/// Handles messages and presence that are addressed to a host.
 pub trait HostHandler: Send + Sync + 'static {
     /// Handles a client's stanza. Returns the stanzas to send on the client's behalf, or an error for the sender.
     /// `None` if the handler does not understand it.
@@ -20,8 +20,8 @@ pub trait HostHandler: Send + Sync + 'static {
         None
     }
 
-    /// Handles a message from elsewhere, such as another server. Returns the messages that the host sends in its
-    /// place. `None` if the handler does not understand it.
+    /// Handles a message from a remote server or a component. Returns the messages that the host sends as a result,
+    /// or `None` if the handler does not understand the message.
     fn receive(&self, _message: &Stanza, _host: &Arc<Host>) -> Option<Vec<Stanza>> {
         None
     }

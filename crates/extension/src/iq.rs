@@ -47,24 +47,25 @@ pub enum Addressee {
 /// unknown or the account did not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scope {
-    /// Whether it answers for a host.
+    /// Whether the handler answers requests that are addressed to a host.
     pub host: bool,
-    /// The most distant relation that it answers on behalf of an account; `None` if it never does.
+    /// The most distant kind of sender that the handler answers on behalf of an account. `None` if it does not answer
+    /// requests to accounts.
     pub account: Option<Relation>,
 }
 
 /// The context of an IQ request: its addresses, method and account.
 #[derive(Clone, Copy, Debug)]
 pub struct IqContext<'a> {
-    /// Get or set.
+    /// Whether the request is an IQ get or an IQ set.
     pub method: IqMethod,
     /// The sender's full JID.
     pub from: &'a Jid,
-    /// The addressee.
+    /// The host or account that the request is addressed to.
     pub addressee: &'a Addressee,
     /// The host of the addressee.
     pub host: &'a Arc<Host>,
-    /// The account at whose home the request is handled: the addressed one; for a host, the sender's.
+    /// The account whose home handles the request: the addressed account, or the sender's if a host is addressed.
     pub account: AccountView<'a>,
     /// All installed features.
     pub features: &'a Features,
@@ -72,25 +73,25 @@ pub struct IqContext<'a> {
 
 /// The answer to a request: the payload of the result, if it has one, or an error.
 pub enum Answer {
-    /// Available immediately.
+    /// The answer is available immediately.
     Now(Result<Option<Element>, StanzaError>),
-    /// Computed asynchronously, without blocking the account.
+    /// The answer is computed asynchronously, while the account continues to handle other stanzas.
     Later(BoxFuture<'static, Result<Option<Element>, StanzaError>>),
-    /// Computed with store access. The account handles nothing else meanwhile, so the client's next stanza sees the
+    /// The answer needs the store. The account handles nothing else meanwhile, so the client's next stanza sees the
     /// change (RFC 6120 §10.1).
     Ordered(BoxFuture<'static, Outcome>),
-    /// Follows result messages to the requesting session, without blocking the account. Only for the account's own
-    /// sessions: others get `service-unavailable`.
+    /// The answer is sent after a series of result messages, without blocking the account. Only the account's own
+    /// sessions can receive results; other senders get `service-unavailable`.
     Results(ResultStream),
-    /// Depends on the offline messages of the account, which its home lists first. A host has none:
-    /// `service-unavailable`.
+    /// The answer depends on the account's offline messages, which the home lists first. A request to a host gets
+    /// `service-unavailable`, because hosts have no offline messages.
     Offline(OfflineHandler),
 }
 
-/// Makes an answer from the offline messages of an account: the rows that it is owed and that no client has, in their
-/// order.
+/// Builds an IQ answer from an account's offline messages: the stored messages that no client has received, in order.
 ///
-/// The log alone cannot identify these: a delivered row stays owed until shortly after the client confirms it.
+/// The home supplies the list, because the message log still marks a delivered message as pending until shortly
+/// after the client confirms it.
 pub type OfflineHandler = Box<dyn FnOnce(Vec<Header>) -> Answer + Send>;
 
 /// The payload of a request that a handler understands.
@@ -107,15 +108,15 @@ pub trait IqRequest: Sized {
 
 /// Answers one kind of request.
 pub trait IqHandler: Send + Sync + 'static {
-    /// The request.
+    /// The parsed payload type that this handler answers.
     type Request: IqRequest;
-    /// On whose behalf it answers.
+    /// The addressees (hosts, accounts) that this handler answers for.
     const SCOPE: Scope;
     /// The error for all senders other than the account itself, whatever the payload. With `None`, the handler checks
     /// the sender.
     const OTHERS: Option<Condition> = None;
 
-    /// Answers it.
+    /// Answers a parsed request.
     fn handle(&self, request: Self::Request, context: IqContext<'_>) -> Answer;
 }
 
@@ -123,35 +124,35 @@ pub trait IqHandler: Send + Sync + 'static {
 /// ([`Registry::answer`](crate::Registry::answer)).
 #[derive(Clone, Copy, Debug)]
 pub struct PlainRequest {
-    /// The only allowed method.
+    /// The IQ type that the request must have. The other type gets `bad-request`.
     pub method: IqMethod,
     /// The name of the payload's element.
     pub name: &'static str,
-    /// Its namespace.
+    /// The namespace of the payload's element.
     pub namespace: &'static str,
-    /// On whose behalf it is answered.
+    /// The addressees (hosts, accounts) that the request is answered for.
     pub scope: Scope,
 }
 
 /// A type-erased handler, as the registry stores it.
 pub(crate) trait ErasedIqHandler: Send + Sync {
-    /// `None`: it does not answer on behalf of this addressee.
+    /// Parses and answers a request. Returns `None` if the handler does not answer for this addressee.
     fn handle(&self, payload: &Element, context: IqContext<'_>) -> Option<Answer>;
 }
 
-/// A function that answers a plain request.
+/// An IQ handler that consists of a function, for a request with an empty payload.
 pub(crate) struct PlainHandler<F>(pub(crate) PlainRequest, pub(crate) F);
 
-/// Gives a handler its erased form.
+/// Adapts a typed IQ handler to the type-erased trait that the registry stores.
 pub(crate) struct ErasedHandler<H>(pub(crate) H);
 
 // === impl IqMethod ===
 
 impl IqMethod {
-    /// Refuses any other method than this one (RFC 6120 §8.3.3.1).
+    /// Checks that the request has the IQ type `only` (RFC 6120 §8.3.3.1).
     ///
     /// # Errors
-    /// `bad-request`.
+    /// `bad-request` if it has the other type.
     pub fn must_be(self, only: Self) -> Result<(), StanzaError> {
         if self == only {
             Ok(())

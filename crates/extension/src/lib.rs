@@ -6,14 +6,15 @@
 //! discovery, the protocol support table and the DOAP file are generated from the specs, so only installed features
 //! are advertised.
 //!
-//! The points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound and outbound
-//! stanzas), [`SessionEvents`] (presence of sessions), [`HostHandler`] (messages to a host), [`AccountData`]
-//! (in-memory state of an account), [`Archiving`] (which conversations are archived), [`WaitingMessageHandler`] (push
-//! notifications), [`AccountNode`], [`AccountNodes`] and [`HostNodes`] (service discovery nodes), [`StreamFeature`],
-//! [`AdHocCommand`] and [`BeforeLogin`] (requests before authentication). A feature acts on an account by returning
-//! [`Order`]s. A new kind of point needs a decision record.
+//! The extension points are a closed set: [`IqHandler`] (requests to a host or account), [`StanzaFilter`] (inbound
+//! and outbound stanzas), [`SessionEvents`] (presence of sessions), [`HostHandler`] (messages to a host),
+//! [`AccountData`] (in-memory state of an account), [`Archiving`] (which conversations are archived),
+//! [`WaitingMessageHandler`] (push notifications), [`AccountNode`], [`AccountNodes`] and
+//! [`HostNodes`] (service discovery nodes), [`StreamFeature`], [`AdHocCommand`] and
+//! [`BeforeLogin`] (requests before authentication). A feature acts on an account by returning
+//! [`Order`]s. A new kind of extension point needs a decision record.
 //!
-//! This crate does not know which features there are.
+//! This crate does not depend on any concrete feature.
 
 mod account;
 mod account_node;

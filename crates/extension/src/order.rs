@@ -12,42 +12,42 @@ use crate::account::StateUpdate;
 pub enum Order {
     /// Update the feature's state for the account.
     Keep(StateUpdate),
-    /// Update the feature's state for the requesting session, until that ends.
+    /// Update the feature's state for the requesting session. The state is dropped when the session ends.
     KeepForSession(StateUpdate),
-    /// Write records of the account; nothing waits for it. A failure is logged, and counted with the store's
-    /// operations.
+    /// Write records of the account in the background. A failure is only logged, and counted in the store's
+    /// operation metrics.
     Store(DataUpdate),
-    /// Subscribe the requesting session to pushes about this topic, a namespace.
+    /// Subscribe the requesting session to pushes about a topic, which is named by an XML namespace.
     Follow(&'static str),
-    /// Unsubscribe the requesting session from this topic.
+    /// Unsubscribe the requesting session from pushes about this topic.
     Unfollow(&'static str),
-    /// An IQ set with this payload for every session that follows the topic.
+    /// Send an IQ set with this payload to every session that is subscribed to the topic.
     Push {
-        /// The topic.
+        /// The XML namespace that sessions subscribe to in order to get this push.
         topic: &'static str,
-        /// The payload.
+        /// The payload of the IQ set.
         payload: Element,
     },
-    /// An IQ set with this payload for every session.
+    /// Send an IQ set with this payload to every session of the account.
     PushToAll(Element),
     /// Deliver a stanza to the session with this full JID, bypassing the inbound filters.
     Tell(Jid, Stanza),
-    /// Tell these addresses that every available resource of the account is unavailable.
+    /// Send these addresses unavailable presence from every available resource of the account.
     Hide(Vec<Jid>),
     /// Send these addresses the presence of every available resource, as far as they may see it.
     Show(Vec<Jid>),
-    /// Query the client of a session. The reply goes to [`SessionEvents::answered`](crate::SessionEvents).
+    /// Send an IQ get to a session's client. The reply goes to the [`SessionEvents`](crate::SessionEvents) handlers.
     Ask(ClientQuery),
-    /// Report the newly discovered features of a session's client.
+    /// Notify all features of the newly discovered disco features of a session's client.
     Learned(Jid, Vec<Box<str>>),
-    /// Send a stanza of the account, with its `from` already set. A request for a subscription is noted in the
+    /// Send a stanza from the account, with its `from` already set. A subscription request is recorded in the
     /// roster, as if a client had sent it.
     Send(Stanza),
     /// Send a message or presence of the account, with its `from` already set, to each of these addresses.
     SendToMany(Stanza, Vec<Jid>),
-    /// A client has displayed the messages from this address up to this row (XEP-0490).
+    /// Record that a client has displayed the messages from this address, up to this message id (XEP-0490).
     Displayed(Jid, RowId),
-    /// A client has deleted these offline messages, of this total size in bytes (XEP-0013 §2.5).
+    /// Record that a client has deleted these offline messages, of this total size in bytes (XEP-0013 §2.5).
     Removed(Vec<RowId>, u64),
     /// End all sessions of the account.
     End(Close),
@@ -66,19 +66,19 @@ pub struct ClientQuery {
     pub session: Jid,
     /// The payload of the IQ get.
     pub payload: Element,
-    /// Identifies the reply to the feature, and starts with the feature's name. A query is not repeated while one
+    /// Lets the feature recognise the reply, and starts with the feature's name. The query is not sent while another
     /// with the same tag is unanswered.
     pub tag: String,
 }
 
-/// The result of a request that needed the store, with the orders that accompany it.
+/// The answer to an IQ request that needed the store, and the actions that the home performs with it.
 #[derive(Debug)]
 pub struct Outcome {
     /// The payload of the result, if it has one, or an error.
     pub answer: Result<Option<Element>, StanzaError>,
-    /// Orders to run before the answer is sent.
+    /// Actions that the home performs before it sends the answer.
     pub before: Vec<Order>,
-    /// Orders to run after the answer is sent.
+    /// Actions that the home performs after it sends the answer.
     pub after: Vec<Order>,
 }
 

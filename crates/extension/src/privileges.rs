@@ -2,19 +2,19 @@
 
 use rookery_xml::Element;
 
-/// The namespace.
+/// The namespace of XEP-0356: Privileged Entity.
 pub const PRIVILEGE: &str = "urn:xmpp:privilege:2";
 
 /// The permissions of a privileged component.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Privileges {
-    /// Read rosters and receive roster pushes.
+    /// Whether the component may read rosters and receives roster pushes.
     pub reads_rosters: bool,
-    /// Change rosters.
+    /// Whether the component may change rosters.
     pub changes_rosters: bool,
-    /// Send messages from the bare addresses of accounts.
+    /// Whether the component may send messages from the bare JIDs of accounts.
     pub sends_messages: bool,
-    /// Make requests of these namespaces as if it were the account.
+    /// The namespaces in which the component may send IQ requests on behalf of an account.
     pub requests: Vec<String>,
 }
 

@@ -26,34 +26,36 @@ use crate::waiting::WaitingMessageHandler;
 /// A conflict between features. Detected only at startup.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    /// Two handlers want the same requests.
-    #[error("two features answer {{{namespace}}}{name}; the second is {feature}")]
+    /// Two features registered a handler for the same IQ payload.
+    #[error(
+        "two features handle the IQ payload {{{namespace}}}{name} (the second is {feature}); this is a bug"
+    )]
     Taken {
         /// The payload's namespace.
         namespace: &'static str,
         /// The payload's name.
         name: &'static str,
-        /// The feature that came second.
+        /// The name of the feature that was installed second.
         feature: &'static str,
     },
-    /// Two features keep records of the same kind.
-    #[error("two features keep records of the kind {kind:?}; the second is {feature}")]
+    /// Two features store records of the same kind.
+    #[error("two features store records of the kind {kind:?} (the second is {feature}); this is a bug")]
     Kind {
-        /// The kind.
+        /// The record kind that both features use.
         kind: &'static str,
-        /// The feature that came second.
+        /// The name of the feature that was installed second.
         feature: &'static str,
     },
     /// Two features serialise session data under the same name.
-    #[error("two features serialise session data as {name:?}; the second is {feature}")]
+    #[error("two features serialise session data as {name:?} (the second is {feature}); this is a bug")]
     Written {
-        /// The name.
+        /// The session data name that both features use.
         name: &'static str,
-        /// The feature that came second.
+        /// The name of the feature that was installed second.
         feature: &'static str,
     },
     /// Two features have the same name.
-    #[error("the feature {0} is installed twice")]
+    #[error("the feature {0} is installed twice; this is a bug")]
     Twice(&'static str),
 }
 
@@ -116,7 +118,7 @@ impl Registry {
         }
     }
 
-    /// Attaches an announcement among the stream features.
+    /// Registers an element to advertise in `<stream:features/>`.
     pub fn stream_feature(&mut self, feature: impl StreamFeature) {
         self.inner.stream.push(Box::new(feature));
     }
@@ -126,7 +128,7 @@ impl Registry {
         self.inner.before_login.push(Box::new(handler));
     }
 
-    /// Attaches a filter of stanzas, behind those that are attached already.
+    /// Registers a stanza filter, which runs after the filters that are already registered.
     pub fn filter(&mut self, filter: impl StanzaFilter) {
         self.inner.filters.push(Box::new(filter));
     }
@@ -146,22 +148,22 @@ impl Registry {
         self.inner.archiving.push(Box::new(archiving));
     }
 
-    /// Attaches a node of accounts.
+    /// Registers a service discovery node that every account has and only its owner may query.
     pub fn account_node(&mut self, node: impl AccountNode) {
         self.inner.account_nodes.push(Box::new(node));
     }
 
-    /// Attaches nodes that each account has for itself.
+    /// Registers a handler for service discovery nodes that differ between accounts, such as PEP nodes.
     pub fn account_nodes(&mut self, nodes: impl AccountNodes) {
         self.inner.own_nodes.push(Box::new(nodes));
     }
 
-    /// Attaches nodes of hosts.
+    /// Registers a handler for service discovery nodes of hosts.
     pub fn host_nodes(&mut self, nodes: impl HostNodes) {
         self.inner.host_nodes.push(Box::new(nodes));
     }
 
-    /// Attaches a command.
+    /// Registers an ad-hoc command (XEP-0050).
     pub fn command(&mut self, command: impl AdHocCommand) {
         self.inner.commands.push(Box::new(command));
     }
@@ -196,12 +198,12 @@ impl Registry {
         }
     }
 
-    /// Records the first conflict.
+    /// Remembers the first conflict between features, which `freeze` then returns.
     fn refuse(&mut self, error: RegistryError) {
         self.error.get_or_insert(error);
     }
 
-    /// Ends installation.
+    /// Ends the installation, and returns the immutable set of features or the first conflict between them.
     pub fn freeze(self) -> Result<Features, RegistryError> {
         match self.error {
             Some(error) => Err(error),

@@ -16,7 +16,7 @@ use crate::order::Order;
 /// They are dropped if the session ends, because the client can repeat the query. The queries of one session are
 /// answered one at a time, in order.
 pub struct ResultStream {
-    /// Orders to run before the first result is sent.
+    /// Actions that the home performs before the first result message is sent.
     pub orders: Vec<Order>,
     answering: ResultProducer,
 }
@@ -29,7 +29,7 @@ type IqResult = Result<Option<Element>, StanzaError>;
 
 /// Sends result messages to the requesting session.
 pub trait ResultSink: Send {
-    /// Sends the stanzas as fast as the client reads them. The iterator advances only when there is room.
+    /// Sends the stanzas as fast as the client reads them. The iterator advances only when the session can queue more.
     ///
     /// # Errors
     /// The session has ended, or its client has stopped reading. The caller should abort the query.
@@ -53,7 +53,7 @@ impl ResultStream {
         }
     }
 
-    /// Replaces a panic with the answer from `failed`.
+    /// Catches a panic while the results are produced, and answers with the result of `failed` instead.
     pub(crate) fn contained(self, failed: fn(Box<dyn Any + Send>) -> IqResult) -> Self {
         let Self { orders, answering } = self;
         let answering: ResultProducer = Box::new(move |asker| {

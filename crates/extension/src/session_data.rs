@@ -8,23 +8,23 @@ use rookery_storage::record::Record;
 
 /// A feature's in-memory state about one or all sessions of an account.
 ///
-/// It is not in the store, and survives a reload of the account. The feature drops the state of a session that ends.
-/// It is serialised as a record whose name is unique among features, and read through
+/// Session data is not in the store, and survives a reload of the account. The feature drops the state of a session
+/// that ends. When the home moves, the data is serialised under a name that is unique among features, and read through
 /// [`Registry::session_data`](crate::Registry::session_data).
 pub trait SessionData: Record + Any + Send + Sync + fmt::Debug {
-    /// Whether a filter depends on it. If so, a session whose data cannot be read is closed, because it could not be
-    /// filtered.
+    /// Whether a stanza filter depends on this data. If so, a session whose data cannot be read is closed, because
+    /// its stanzas could not be filtered.
     const NEEDED: bool = false;
 }
 
 /// The serialised session data of one feature.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SerializedState {
-    /// Its name.
+    /// The name of the session data type, which selects the deserialiser.
     pub name: String,
-    /// Whether a filter needs it.
+    /// Whether a stanza filter depends on this data, so that the session must be closed if it is unreadable.
     pub needed: bool,
-    /// The record.
+    /// The encoded session data.
     pub record: Vec<u8>,
 }
 

@@ -11,7 +11,7 @@ use crate::order::Order;
 pub struct PresenceEvent<'a> {
     /// The session's full JID.
     pub session: &'a Jid,
-    /// Its presence: available or unavailable, as the client sent it or the server on its behalf.
+    /// The available or unavailable presence, as sent by the client or by the server on the client's behalf.
     pub stanza: &'a Stanza,
     /// Whether the session was not available before.
     pub initial: bool,
@@ -19,19 +19,19 @@ pub struct PresenceEvent<'a> {
 
 /// Reacts to events of an account's sessions.
 pub trait SessionEvents: Send + Sync + 'static {
-    /// Presence was broadcast. The view shows the account afterwards: not available when it was the last
-    /// resource that became unavailable.
+    /// Called after a session's presence was broadcast. The view shows the account after the change, so it is not
+    /// available if its last resource has just become unavailable.
     fn presence(&self, _event: PresenceEvent<'_>, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }
 
-    /// A subscriber on another server sent the account available or unavailable presence from a client, or the result
-    /// of a request.
+    /// Called when a client of a subscriber on another server sends the account an IQ result, or available or
+    /// unavailable presence.
     fn heard_from_contact(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }
 
-    /// The features (XEP-0030) of the client of an available session, or of a contact, have just been discovered.
+    /// Called when the disco features (XEP-0030) of an available session's client or a contact's client become known.
     fn learned(
         &self,
         _session: &Jid,
@@ -46,7 +46,7 @@ pub trait SessionEvents: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// A client of the account sends this to another server.
+    /// Called before a stanza from one of the account's clients is sent to another server.
     fn sent_to_other_server(&self, _stanza: &Stanza, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }
@@ -56,20 +56,20 @@ pub trait SessionEvents: Send + Sync + 'static {
         None
     }
 
-    /// Handles a subscription request from a non-subscriber. `Some` if its payload shows that the user has
-    /// pre-approved it and wants a mutual subscription.
+    /// Handles a subscription request from a non-subscriber. Returns `Some` if the request's payload, such as an
+    /// invitation token, shows that the user has pre-approved it and wants a mutual subscription.
     fn requested(&self, _request: &Stanza, _account: AccountView<'_>) -> Option<Vec<Order>> {
         None
     }
 
-    /// Another account was removed. The feature must drop its data about it, so that the next owner of the name
-    /// inherits nothing.
+    /// Called when another account was removed. The feature must drop its data about that account, so that the next
+    /// owner of the username inherits nothing.
     fn removed(&self, _somebody: &BareJid, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }
 
-    /// The client of a session answered the [`ClientQuery`](crate::ClientQuery) with this tag, which may be one of
-    /// another feature.
+    /// Called when a session's client answers the [`ClientQuery`](crate::ClientQuery) with this tag. All features are
+    /// called, so the query may be another feature's.
     fn answered(
         &self,
         _session: &Jid,

@@ -9,13 +9,13 @@ use crate::account::FeatureState;
 /// A session, as features see it.
 #[derive(Clone, Copy, Debug)]
 pub struct SessionView<'a> {
-    /// Its full JID.
+    /// The session's full JID.
     pub jid: &'a Jid,
-    /// Which client of the account has it, if that is known.
+    /// The id of the client that uses the session, if the client identified itself.
     pub client: Option<ClientId>,
-    /// Whether its client has a connection; one that lost it may resume the session (XEP-0198 §5).
+    /// Whether the session has a connection. A client that lost its connection may resume the session (XEP-0198 §5).
     pub is_connected: bool,
-    /// Its last broadcast presence, while it is available.
+    /// The session's last broadcast presence; `None` while it is unavailable.
     pub presence: Option<&'a Stanza>,
     /// The features' state for the session.
     pub kept: &'a FeatureState,
@@ -32,14 +32,14 @@ pub trait Sessions: Send + Sync + fmt::Debug {
         false
     }
 
-    /// The resource at the bare address of `room` to which any of them has sent presence: the account's nickname
-    /// there.
+    /// The account's nickname in `room`: the resource of the room's JID to which a session has sent directed
+    /// presence.
     fn nickname_in(&self, _room: &Jid) -> Option<&str> {
         None
     }
 }
 
-/// No sessions.
+/// The view of an account that has no sessions.
 #[derive(Clone, Copy, Debug)]
 pub struct NoSessions;
 

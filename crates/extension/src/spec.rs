@@ -9,33 +9,33 @@ use crate::registry::Registry;
 /// How much of a standard is implemented, in the words of DOAP's `xmpp:status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// Everything that concerns a server.
+    /// All parts of the standard that apply to a server are implemented.
     Complete,
-    /// A part; the note says which.
+    /// Only part of the standard is implemented; the standard's note has the details.
     Partial,
 }
 
 /// A standard that a feature implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standard {
-    /// `RFC 6121` or `XEP-0199`.
+    /// The document number, such as `RFC 6121` or `XEP-0199`.
     pub document: &'static str,
-    /// Its title.
+    /// The title of the document.
     pub title: &'static str,
-    /// The version that was read; empty for an RFC.
+    /// The version of the XEP that the implementation follows; empty for an RFC.
     pub version: &'static str,
-    /// How much of it.
+    /// Whether the standard is implemented completely or in part.
     pub status: Status,
-    /// What is left out, or empty.
+    /// A remark for the support table, such as which parts are not implemented. May be empty.
     pub note: &'static str,
 }
 
 /// A service discovery identity (XEP-0030 §3.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Identity {
-    /// Such as `server` or `account`.
+    /// The identity's category, such as `server` or `account`.
     pub category: &'static str,
-    /// Such as `im` or `registered`.
+    /// The identity's type, such as `im` or `registered`.
     pub kind: &'static str,
     /// A human-readable name.
     pub name: &'static str,
@@ -47,27 +47,27 @@ pub type HostForm = fn(&Host) -> Option<Form>;
 /// A feature's metadata, from which all its service discovery entries and protocol documentation are generated.
 #[derive(Clone, Copy, Debug)]
 pub struct Spec {
-    /// The feature's name; no two features have the same.
+    /// The feature's name, which must be unique.
     pub name: &'static str,
-    /// The file or folder that it lives in, from the root of the repository.
+    /// The path of the feature's source file or directory, relative to the repository root.
     pub source: &'static str,
-    /// The standards that it implements.
+    /// The standards that the feature implements.
     pub standards: &'static [Standard],
-    /// Identities of the host.
+    /// The disco identities that the feature adds to every host.
     pub host_identities: &'static [Identity],
-    /// Further identities of hosts that allow them.
+    /// Returns additional disco identities that depend on the host's settings.
     pub switched_host_identities: fn(&Host) -> &'static [Identity],
-    /// Features of the host.
+    /// The disco features that the feature adds to every host.
     pub host_features: &'static [&'static str],
-    /// Further features of hosts that allow them.
+    /// Returns additional disco features that depend on the host's settings.
     pub switched_host_features: fn(&Host) -> &'static [&'static str],
-    /// Forms about the host, each of a kind of its own.
+    /// Data forms that extend a host's disco#info (XEP-0128). Each must have a different `FORM_TYPE`.
     pub host_forms: &'static [HostForm],
-    /// Identities of an account.
+    /// The disco identities that the feature adds to every account.
     pub account_identities: &'static [Identity],
-    /// Features of an account.
+    /// The disco features that the feature adds to every account.
     pub account_features: &'static [&'static str],
-    /// Further features of the accounts of hosts that allow them.
+    /// Returns additional disco features for accounts, which depend on the settings of their host.
     pub switched_account_features: fn(&Host) -> &'static [&'static str],
 }
 
@@ -90,7 +90,7 @@ impl Spec {
     };
 }
 
-/// A protocol that is built into another crate installs only its spec.
+/// A bare spec is a feature without handlers. It declares a protocol that another crate implements.
 impl Feature for Spec {
     fn spec(&self) -> Spec {
         *self

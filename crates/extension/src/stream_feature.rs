@@ -5,7 +5,7 @@ use rookery_xml::Element;
 use crate::features::Features;
 use crate::host::Host;
 
-/// Where in the negotiation a feature set is sent.
+/// The point in stream negotiation at which `<stream:features/>` is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
     /// The stream is secure enough, and the client has yet to authenticate.
@@ -14,7 +14,7 @@ pub enum Stage {
     Binding,
 }
 
-/// Announces something that is negotiated outside of the core protocol, or only stated.
+/// Adds an element to `<stream:features/>`, either purely informational or for an extension to negotiate.
 pub trait StreamFeature: Send + Sync + 'static {
     /// The element to announce at this stage, if any.
     fn advertise(&self, stage: Stage, host: &Host, features: &Features) -> Option<Element>;

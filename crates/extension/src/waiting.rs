@@ -5,29 +5,30 @@ use rookery_stanza::{Jid, Stanza, StanzaError};
 use crate::account::AccountView;
 use crate::order::Order;
 
-/// A message that no attended client has received yet.
+/// A message that has not yet reached any client that the user is actively using.
 #[derive(Clone, Copy, Debug)]
 pub struct WaitingMessage<'a> {
-    /// The message, as it came for the account.
+    /// The message as the account received it.
     pub stanza: &'a Stanza,
     /// The approximate number of pending messages with readable content, including this one.
     pub count: u64,
 }
 
-/// Is informed of pending messages, and may send push notifications.
+/// Handles messages that wait for the user, for example by sending push notifications.
 pub trait WaitingMessageHandler: Send + Sync + 'static {
-    /// Handles messages that no reachable client has, in arrival order. They are in the log or in a detached session.
+    /// Handles messages that no reachable client has received, in arrival order. They are in the message log, or
+    /// queued in a session that lost its connection.
     ///
     /// An incoming call is reported even if another client has it, because the user may be at another device. The
-    /// orders run immediately. A logged message is not reported again once a feature has returned orders for it.
+    /// returned actions run immediately. A stored message is not reported again once a feature has acted on it.
     fn waits(&self, messages: &[WaitingMessage<'_>], account: AccountView<'_>) -> Vec<Order>;
 
-    /// A session that was in rooms has ended while it waited for its client.
+    /// Called when a session that had joined MUC rooms ends because its client did not resume it in time.
     fn expired(&self, _session: &Jid, _account: AccountView<'_>) -> Vec<Order> {
         Vec::new()
     }
 
-    /// Another entity has replied to an IQ that the account may have sent with [`Order::Send`]. The reply may be
+    /// Called for a reply to an IQ that a feature may have sent with [`Order::Send`]. The reply may be
     /// forged or meant for another feature, so check `from` and `id`.
     fn answered(
         &self,
