@@ -39,8 +39,8 @@ impl CopiedMessages {
         self.marks.iter().copied()
     }
 
-    /// Returns whether a message is copied to the account's other clients, and remembers it in case an error
-    /// follows.
+    /// Returns whether a message is carbon-copied to the account's other clients. A copied message is remembered, so
+    /// that an error reply to it is copied too.
     pub fn copies(&mut self, message: &Stanza, treatment: Treatment, side: Side) -> bool {
         let contact = match side {
             Side::Sender => message.to.as_ref(),

@@ -57,7 +57,7 @@ fn corrects(message: &Stanza, id: &str) -> bool {
         && matches!(message.child("replace", CORRECTION), Ok(Some(replace)) if replace.attribute("id") == Some(id))
 }
 
-/// Whether both have the same sender. For private MUC messages, that means the same occupant (§5).
+/// Whether two messages have the same sender. For private MUC messages, that means the same occupant (§5).
 fn same_sender(one: &Stanza, other: &Stanza) -> bool {
     let is_of_room = |message: &Stanza| message.has("x", MUC_USER);
     if is_of_room(one) || is_of_room(other) {
@@ -66,7 +66,7 @@ fn same_sender(one: &Stanza, other: &Stanza) -> bool {
     same_account(one.from.as_ref(), other.from.as_ref())
 }
 
-/// Whether both are present and have the same bare JID.
+/// Whether both JIDs are present and have the same bare JID.
 fn same_account(one: Option<&Jid>, other: Option<&Jid>) -> bool {
     one.zip(other)
         .is_some_and(|(one, other)| one.bare_str() == other.bare_str())

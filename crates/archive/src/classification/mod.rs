@@ -2,7 +2,8 @@
 //! pushed.
 //!
 //! A message is classified by its type and the names of its payloads, without parsing them. The highest-ranking
-//! payload determines its [`Content`], `TableRow::of` is the table, and processing hints (XEP-0334) override the table.
+//! payload determines its [`Content`], `TableRow::of` maps that to a rule, and processing hints
+//! (XEP-0334) override the rule.
 
 #[cfg(test)]
 mod tests;
@@ -14,22 +15,22 @@ use rookery_stanza::{Jid, Kind, MessageType, PayloadName, Stanza, ns};
 /// Whose copy of a message is classified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
-    /// The account that sends it.
+    /// The copy of the account that sends the message.
     Sender,
-    /// The account that it is addressed to.
+    /// The copy of the account that receives the message.
     Recipient,
 }
 
-/// How a message is handled on one side.
+/// Whether a message is archived, stored offline, carbon-copied and pushed, for its sender or its recipient.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Treatment {
-    /// It is stored in the account's archive (XEP-0313 §6.1.1).
+    /// Whether the message is stored in the account's archive (XEP-0313 §6.1.1).
     pub archived: bool,
-    /// It is stored until a client of the recipient has received it (XEP-0160 §3). Always false for the sender.
+    /// Whether the message is stored until a client has received it (XEP-0160 §3). Always false for the sender.
     pub owed: bool,
     /// Whether the account's other clients get a copy (XEP-0280 §6.1).
     pub copies: Copies,
-    /// Whether it triggers a push notification to an offline recipient (XEP-0357). Never for the sender.
+    /// Whether the message triggers a push notification to an offline recipient (XEP-0357). Never for the sender.
     pub push: Push,
 }
 
@@ -40,7 +41,7 @@ pub enum Copies {
     No,
     /// Each client that enabled carbons gets a copy.
     Yes,
-    /// An error, which is copied if the original message was.
+    /// The message is an error, and is copied only if the message that it answers was copied.
     AsTheOriginal,
 }
 
@@ -55,7 +56,7 @@ pub enum Push {
     Call,
 }
 
-/// The kind of content in a message, in ascending rank. The highest-ranking payload determines it.
+/// The kind of content in a message, in ascending rank. A message has the kind of its highest-ranking payload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Content {
     /// No payload, or only metadata such as a thread, ids or receipt requests.
@@ -92,7 +93,7 @@ pub enum Content {
     Retraction,
 }
 
-/// One row of the table: the handling of a kind of content in a `normal` or `chat` message.
+/// The handling of one kind of content in a `normal` or `chat` message.
 struct TableRow {
     archived: bool,
     owed: bool,
@@ -104,12 +105,12 @@ struct TableRow {
 /// The properties of a message that follow from its payload names.
 struct MessageFlags {
     content: Content,
-    /// It has a typical conversation payload or an invitation. That makes a message of any type but `groupchat`
-    /// eligible for carbon copies (XEP-0280 §6.1).
+    /// The message has a typical conversation payload or an invitation. That makes a message of any type but
+    /// `groupchat` eligible for carbon copies (XEP-0280 §6.1).
     conversational: bool,
-    /// It has a MUC `<x/>` element (XEP-0280 §6.1).
+    /// The message has a MUC `<x/>` element (XEP-0280 §6.1).
     room: bool,
-    /// It asks for no carbon copies (XEP-0280 §9).
+    /// The message has `<private/>`, which forbids carbon copies (XEP-0280 §9).
     private: bool,
     no_copy: bool,
     no_store: bool,
@@ -125,7 +126,7 @@ const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 // === impl TableRow ===
 
 impl TableRow {
-    /// The table.
+    /// Returns the handling rule for a kind of content.
     #[rustfmt::skip]
     #[expect(clippy::match_same_arms, reason = "each row of the table stands by itself")]
     fn of(content: Content) -> Self {
@@ -171,7 +172,7 @@ impl Content {
         MessageFlags::of(names).content
     }
 
-    /// Whether a person is expected to read or answer it, so that the sender should learn of a failed delivery.
+    /// Whether a person is expected to read this content, so that the sender should be told of a failed delivery.
     pub fn is_for_a_person(self) -> bool {
         TableRow::of(self).push != Push::No
     }
@@ -274,7 +275,7 @@ impl MessageFlags {
 // === impl Treatment ===
 
 impl Treatment {
-    /// Only deliver the message.
+    /// The message is only delivered: it is not archived, stored, carbon-copied or pushed.
     pub const NONE: Self = Self {
         archived: false,
         owed: false,
@@ -290,14 +291,15 @@ impl Treatment {
         }
     }
 
-    /// Classifies a message for one side. Returns [`NONE`](Self::NONE) for other stanzas.
+    /// Classifies a message for its sender or its recipient. Returns [`NONE`](Self::NONE) for other stanzas.
     pub fn of(stanza: &Stanza, side: Side) -> Self {
         let Kind::Message(kind) = stanza.kind else {
             return Self::NONE;
         };
         let marks = MessageFlags::of(stanza.names());
         let treatment = match kind {
-            // Never stored for the account (RFC 6121 §8.5.2); the room archives it (XEP-0313 §6.1.2).
+            // Groupchat messages are never stored for the account (RFC 6121 §8.5.2). The room archives them
+            // (XEP-0313 §6.1.2).
             MessageType::Groupchat => Self {
                 push: match marks.content {
                     Content::Body | Content::File | Content::Encrypted if !marks.no_store => {
@@ -332,7 +334,7 @@ impl Treatment {
         }
     }
 
-    /// Applies the table. Headlines are never stored (XEP-0160 §3, XEP-0313 §6.1.1).
+    /// Applies the rule for the message's content. Headlines are never stored (XEP-0160 §3, XEP-0313 §6.1.1).
     fn of_content(kind: MessageType, marks: &MessageFlags) -> Self {
         let row = TableRow::of(marks.content);
         let copied = match kind {
@@ -373,7 +375,7 @@ impl Treatment {
             self.copies = Copies::No;
         }
         if marks.no_store {
-            // Do not wake a device for a message that it will not find.
+            // No push notification either: the woken client would find no stored message.
             return Self {
                 archived: false,
                 owed: false,

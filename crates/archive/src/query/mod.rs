@@ -1,9 +1,9 @@
 //! XEP-0313: state machine that answers a query of an account's archive.
 //!
-//! [`ArchiveQuery`] turns a client's query into a sequence of log reads ([`LogRead`]), and their results
-//! ([`LogReadResult`]) into the reply ([`Results`]). It reads only by key and by page, so its cost does not depend
-//! on the size of the archive. It does no I/O: the caller reads the log, and sends the results as fast as the
-//! client accepts them.
+//! [`ArchiveQuery`] turns a client's query into a sequence of message log reads ([`LogRead`]), and their
+//! results ([`LogReadResult`]) into the reply ([`Results`]). It reads only by key and by page, so its cost
+//! does not depend on the size of the archive. It does no I/O: the caller reads the message log, and sends the
+//! results as fast as the client accepts them.
 
 mod results;
 #[cfg(test)]
@@ -17,7 +17,7 @@ use rookery_storage::message_log::{End, Filter, PageQuery, PageResult, Row, RowI
 
 pub use results::{Results, metadata};
 
-/// Limits of one query.
+/// Size limits for one archive query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Page size when the client specifies none.
@@ -40,43 +40,43 @@ pub struct QueryParties<'a> {
     pub asker: &'a Jid,
 }
 
-/// A query that is being answered.
+/// State machine for one archive query (XEP-0313) that is being answered.
 #[derive(Debug)]
 pub struct ArchiveQuery {
     results: Results,
     state: State,
-    /// Limit for counting messages.
+    /// The number of messages at which counting stops, if the client asks for the count.
     count: usize,
 }
 
-/// The log read that is in progress.
+/// The message log read whose result an archive query is waiting for.
 #[derive(Debug)]
 enum State {
-    /// Checking that the rows named in the query exist.
+    /// Checking that the message ids in the query exist in the archive.
     Checking(Box<IdLookup>),
-    /// Fetching the rows of a page. The flag is whether the page completes the results.
+    /// Fetching the messages of a page by id. The flag is true if this is the last page of the results.
     Fetching(Vec<RowId>, bool),
-    /// Reading a page.
+    /// Reading a page of the messages that match the query's filter.
     Paging,
-    /// Reading one row to see whether any matches. The rows that match this filter are counted next.
+    /// Reading one message to see whether any matches. The messages that match this filter are counted next.
     Probing(Filter),
-    /// Counting rows. The flag is whether the empty page completes the results.
+    /// Counting the matching messages. The flag is true if none match, so that the empty page is the complete result.
     Counting(bool),
 }
 
-/// A read of the account's log. Each variant is a method of
+/// A read of the account's message log. Each variant corresponds to a method of
 /// [`MessageLog`](rookery_storage::message_log::MessageLog).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogRead {
-    /// Read these rows, with `rows`.
+    /// Read the stored messages with these ids, with `rows`.
     Rows(Vec<RowId>),
-    /// Read a page, with `page`.
+    /// Read a page of stored messages, with `page`.
     Page(PageQuery),
-    /// Count the matching rows up to a limit, with `count`.
+    /// Count the matching messages up to a limit, with `count`.
     Count(Filter, usize),
 }
 
-/// The result of a log read.
+/// The result of a message log read for an archive query.
 #[derive(Debug)]
 pub enum LogReadResult {
     /// The result of [`LogRead::Rows`].
@@ -87,42 +87,42 @@ pub enum LogReadResult {
     Count(usize),
 }
 
-/// The next step of a query.
+/// What the caller must do next to answer an archive query.
 #[derive(Debug)]
 pub enum QueryStep {
-    /// Perform another log read.
+    /// Perform this message log read, and pass the result to the query.
     Ask(ArchiveQuery, LogRead),
-    /// Send the results.
+    /// The query is finished: send its results to the client.
     Send(Results),
 }
 
-/// Lookup of the rows that a query names by id.
+/// Lookup of the archived messages that a query names by id.
 #[derive(Debug)]
 struct IdLookup {
     /// The ids still to look up.
     ids: Vec<RowId>,
-    /// The rows found so far. Payloads are kept only if one read returned all rows, because together they may
-    /// exceed the memory allowed for a query.
+    /// The messages found so far. Payloads are kept only if one read returned all messages, because together they
+    /// may exceed the memory allowed for a query.
     found: Vec<Row>,
-    /// Number of leading ids that are requested messages; the rest are bounds. If 0, a page is read after the
-    /// lookup.
+    /// How many of the ids, from the start, are requested messages; the others only bound the page. If 0, a page is
+    /// read after the lookup.
     wanted: usize,
     page: PageQuery,
 }
 
-/// The row ids that bound a query: first the one from the form, then the one from the page request.
+/// The message ids that bound a query. Each pair has the id from the query form, then the one from the RSM request.
 #[derive(Clone, Copy, Debug, Default)]
 struct Bounds {
-    /// Only rows after each of these.
+    /// Results must come after each of these message ids.
     after: [Option<RowId>; 2],
-    /// Only rows before each of these.
+    /// Results must come before each of these message ids.
     before: [Option<RowId>; 2],
 }
 
 // === impl ArchiveQuery ===
 
 impl ArchiveQuery {
-    /// Starts a query and returns the first log read.
+    /// Starts an archive query and returns the first message log read that it needs.
     ///
     /// # Errors
     /// `forbidden` for another user's archive (§8.1); `item-not-found` for a malformed id (§4.1.3, §4.3.2);
@@ -140,7 +140,7 @@ impl ArchiveQuery {
             return Err(Condition::FeatureNotImplemented.into());
         }
         if query.ids.len() > limits.ids {
-            let text = format!("a query may name {} ids", limits.ids);
+            let text = format!("a query may name at most {} message ids", limits.ids);
             return Err(StanzaError::new(Condition::NotAcceptable).with_text(text));
         }
         let bounds = Bounds::of(&query)?;
@@ -168,10 +168,10 @@ impl ArchiveQuery {
         Ok((query, question))
     }
 
-    /// Advances the query with the result of the last log read.
+    /// Advances the query with the result of the last message log read.
     ///
     /// # Errors
-    /// `item-not-found` if a row that the query names is not in the archive (§4.1.3, §4.3.2).
+    /// `item-not-found` if a message that the query names is not in the archive (§4.1.3, §4.3.2).
     pub fn answered(self, answer: LogReadResult) -> Result<QueryStep, StanzaError> {
         let Self {
             results,
@@ -192,7 +192,7 @@ impl ArchiveQuery {
                         return Ok(QueryStep::Send(results.with_page(rows, complete)));
                     }
                     let mut ids: Vec<RowId> = rows.into_iter().map(|row| row.id).collect();
-                    // Fetch the newest first, so that rows that do not fit fall on the next page.
+                    // Paging backwards: fetch the newest first, so that those that do not fit go to the next page.
                     if named.page.end == End::Newest {
                         ids.reverse();
                     }
@@ -262,7 +262,7 @@ fn page_query(query: &Query, bounds: Bounds, limits: &Limits) -> Result<PageQuer
     })
 }
 
-/// Requests a page. If the client wants only the count (XEP-0059 §2.7), requests one row to see whether any match.
+/// Requests a page. If the client wants only the count (XEP-0059 §2.7), requests one message to see if any match.
 fn page_or_probe(page: PageQuery) -> (State, LogRead) {
     if page.limit == 0 {
         let filter = page.filter.clone();
@@ -275,7 +275,8 @@ fn page_or_probe(page: PageQuery) -> (State, LogRead) {
     }
 }
 
-/// Selects a page from rows named by id, deduplicated and in archive order. Also returns whether it is complete.
+/// Selects a page from messages requested by id, deduplicated and in archive order. Also returns whether it is the
+/// last page.
 fn select(mut rows: Vec<Row>, page: &PageQuery) -> (Vec<Row>, bool) {
     let times = page.filter.first_order()..page.filter.end_order();
     rows.retain(|row| {
@@ -294,13 +295,13 @@ fn select(mut rows: Vec<Row>, page: &PageQuery) -> (Vec<Row>, bool) {
     (rows, complete)
 }
 
-/// Returns the rows, or `item-not-found` if one is missing.
+/// Returns the stored messages, or `item-not-found` if one is missing.
 fn all_there(rows: Vec<Option<Row>>) -> Result<Vec<Row>, StanzaError> {
     let rows: Option<Vec<_>> = rows.into_iter().collect();
     rows.ok_or_else(|| Condition::ItemNotFound.into())
 }
 
-/// Parses a row id. A malformed id gets `item-not-found`.
+/// Parses the archive id of a message. A malformed id gets `item-not-found`.
 fn row_id(text: &str) -> Result<RowId, StanzaError> {
     text.parse().map_err(|_| Condition::ItemNotFound.into())
 }
@@ -317,13 +318,14 @@ impl IdLookup {
         })
     }
 
-    /// Requests the remaining ids.
+    /// Returns the message log read for the ids that are not looked up yet.
     fn look(self: Box<Self>) -> (State, LogRead) {
         let question = LogRead::Rows(self.ids.clone());
         (State::Checking(self), question)
     }
 
-    /// Consumes the rows for a prefix of the ids. Returns whether a single read returned all rows.
+    /// Adds the messages that a read returned for the first of the remaining ids. Returns whether a single read
+    /// returned all messages.
     fn take(&mut self, rows: Vec<Option<Row>>) -> Result<bool, StanzaError> {
         let rows = all_there(rows)?;
         if rows.is_empty() {
@@ -344,7 +346,7 @@ impl IdLookup {
 // === impl Bounds ===
 
 impl Bounds {
-    /// The bounds of the form (§4.1.3) and of the page (§4.3.2).
+    /// Parses the id bounds in the query form (§4.1.3) and in the RSM page request (§4.3.2).
     fn of(query: &Query) -> Result<Self, StanzaError> {
         let id = |text: &Option<Box<str>>| text.as_deref().map(row_id).transpose();
         let (mut after, mut before) = (None, None);
@@ -363,8 +365,8 @@ impl Bounds {
         self.after.into_iter().chain(self.before).flatten()
     }
 
-    /// Narrows a count's time filter to the form's id bounds. This also excludes rows from the same millisecond as
-    /// a bound, which is allowed because a count may be approximate (XEP-0059 §2.7).
+    /// Narrows a count's time filter to the form's id bounds. This also excludes messages from the same millisecond
+    /// as a bound, which is allowed because a count may be approximate (XEP-0059 §2.7).
     fn narrow(self, filter: &mut Filter) {
         let ([after, _], [before, _]) = (self.after, self.before);
         let start = after.map(|id| id.time().saturating_add(1));
@@ -373,7 +375,7 @@ impl Bounds {
         filter.end = filter.end.into_iter().chain(end).min();
     }
 
-    /// Whether the page read itself checks that all bounds exist.
+    /// Whether the page read already uses every bounding id, so that no separate read must check that they exist.
     fn are_covered_by(self, page: &PageQuery) -> bool {
         self.all()
             .all(|id| page.after == Some(id) || page.before == Some(id))

@@ -22,7 +22,7 @@ pub struct Results {
     query_id: Option<Box<str>>,
     /// Send the page in reverse order (§4.3.4).
     flip: bool,
-    /// The page was requested by index, which must be 0.
+    /// Whether the client requested the page by index. Only index 0 is supported.
     is_by_index: bool,
     rows: vec::IntoIter<Row>,
     finish: Finish,
@@ -44,7 +44,7 @@ impl Results {
         }
     }
 
-    /// Sets the page of rows, oldest first. Its first and last ids do not depend on the sending order (§4.3.4).
+    /// Sets the page of messages, oldest first. Its first and last ids do not depend on the sending order (§4.3.4).
     pub(super) fn with_page(self, rows: Vec<Row>, complete: bool) -> Self {
         let ends = rows.first().zip(rows.last()).map(|(first, last)| Ends {
             first: first.id.to_string().into(),
@@ -63,7 +63,7 @@ impl Results {
         }
     }
 
-    /// Sets only the count. A count that reached the limit is omitted.
+    /// Sets the number of matching messages, for a query that asks only for that. A count at the limit is omitted.
     pub(super) fn with_count(self, count: usize, limit: usize, complete: bool) -> Self {
         Self {
             finish: Finish {
@@ -83,7 +83,7 @@ impl Results {
         &self.finish
     }
 
-    /// The message that carries a row (§4.2).
+    /// Builds the result message that forwards one archived message to the requester (§4.2).
     fn message(&self, row: Row) -> Stanza {
         let result = QueryResult {
             query_id: self.query_id.clone(),
