@@ -18,7 +18,7 @@ pub(crate) const METADATA: &str = "urn:xmpp:avatar:metadata";
 /// The avatar image node.
 pub(crate) const DATA: &str = "urn:xmpp:avatar:data";
 
-/// Node settings: a vCard is public, and so is its photo.
+/// Configuration of the avatar nodes when the server creates them. Access is open, because a vCard photo is public.
 const SETTINGS: &[(&str, &str)] = &[("access_model", "open")];
 
 /// Returns the avatar hash in the metadata, which is the item id in the data node (§"From PEP to vCard").
@@ -58,7 +58,7 @@ pub(crate) async fn photo(
     Ok(Some(photo))
 }
 
-/// Returns the node changes for a new vCard whose photo has this hash.
+/// Returns the changes to the avatar PEP nodes that a new vCard requires. `hash` is the hash of its photo.
 pub(crate) fn changes(
     service: Service<'_>,
     vcard: &Element,

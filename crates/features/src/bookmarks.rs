@@ -9,9 +9,9 @@ use rookery_stanza::{BareJid, Jid, StanzaError};
 use rookery_storage::records::{AccountRecords, refusal};
 use rookery_xml::Element;
 
-/// The node name, which is also the payload namespace.
+/// The name of the XEP-0402 PEP node, which is also the payload namespace.
 pub(crate) const NODE: &str = "urn:xmpp:bookmarks:1";
-/// The namespace of the XEP-0048 element; also its node.
+/// The namespace of legacy XEP-0048 bookmarks, which is also the name of their PEP node.
 pub(crate) const LEGACY: &str = "storage:bookmarks";
 
 /// The node configuration that a client would set (§3.3).
@@ -24,7 +24,8 @@ const SETTINGS: &[(&str, &str)] = &[
 /// A bookmark: the room address and the item payload.
 type Bookmark = (Box<str>, Element);
 
-/// Bookmarks hold room passwords, and private storage writes to their node. So no configuration opens it to others.
+/// Forces both bookmark nodes to be private, whatever their configuration. Bookmarks hold room passwords, and
+/// clients that write them through private XML storage expect them to stay private.
 pub(crate) fn keep_private(nodes: &mut Nodes) {
     nodes.keep_private(NODE);
     nodes.keep_private(LEGACY);
@@ -45,7 +46,7 @@ pub(crate) fn remove_rooms(storage: &mut Element) {
     storage.retain_children(|it| !it.is("conference", LEGACY));
 }
 
-/// Wraps a XEP-0048 element as the one item of its node, in the namespace of an answer or of an event.
+/// Wraps a XEP-0048 element as the only item of its PEP node. `namespace` is that of a pubsub reply or event.
 pub(crate) fn legacy_items(namespace: &'static str, storage: Element) -> Element {
     let item = Element::new("item", namespace).with_attribute("id", "current");
     let items = Element::new("items", namespace).with_attribute("node", LEGACY);
@@ -135,7 +136,7 @@ pub(crate) async fn storage(
     Ok(storage)
 }
 
-/// Starts a change of the node with room for `count` bookmarks. A client may have created it with a lower limit.
+/// Starts a change of the bookmarks node, and raises its item limit to `count` if a client set a lower one.
 pub(crate) fn node(service: Service<'_>, count: usize) -> Result<Change, StanzaError> {
     service.with_room_for(service.on_behalf(NODE, SETTINGS)?, count)
 }

@@ -1,7 +1,7 @@
 //! XEP-0280: Message Carbons.
 //!
-//! A client requests copies of the messages that the account's other clients send and receive by following the
-//! topic [`ns::CARBONS`]. The account's home makes the copies (§7, §8).
+//! A client requests copies of the messages that the account's other clients send and receive. Its session is then
+//! subscribed to the push topic [`ns::CARBONS`], and the account's home makes the copies (§7, §8).
 
 use futures_util::FutureExt;
 use futures_util::future::ready;
@@ -12,7 +12,7 @@ use rookery_extension::{
 use rookery_stanza::ns;
 use rookery_stanza::payload::carbon::Switch;
 
-/// Announced by servers that treat the rules of §6.1 as required (§6.2).
+/// The disco feature that promises that the server follows the copying rules of §6.1 exactly (§6.2).
 const RULES: &str = "urn:xmpp:carbons:rules:0";
 
 /// Lets clients enable and disable carbons.
@@ -62,7 +62,7 @@ impl Feature for Carbons {
     }
 }
 
-/// Applies the change, then replies.
+/// Builds an answer that switches carbons on or off for the session, and then sends an empty result.
 fn switched(order: Order) -> Answer {
     let outcome = Outcome {
         answer: Ok(None),

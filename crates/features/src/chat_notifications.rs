@@ -18,12 +18,12 @@ use crate::bookmarks;
 const NAMESPACE: &str = "urn:xmpp:notification-settings:1";
 /// COMPAT: Movim writes version 0.1, which has `client-type` in place of the identity.
 const NAMESPACE_0: &str = "urn:xmpp:notification-settings:0";
-/// Record kind. Each record is named by the chat's address.
+/// The store's record kind for notification settings. Each record is named by the chat's address.
 const KIND: &str = "chat_notifications";
-/// XEP-0372.
+/// The namespace of XEP-0372 references, which mark mentions in a message.
 const REFERENCE: &str = "urn:xmpp:reference:0";
 
-/// XEP-0452.
+/// The namespace of XEP-0452: MUC Mention Notifications.
 const MENTIONS: &str = "urn:xmpp:mmn:0";
 
 /// A chat's push setting, if it is not the default of always notifying.
@@ -33,7 +33,7 @@ enum NotifySetting {
     OnMention,
 }
 
-/// The settings of an account, by chat.
+/// An account's push notification settings, by the bare JID of the chat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChatSettings(BTreeMap<Box<str>, NotifySetting>);
 
@@ -110,7 +110,7 @@ impl AccountData for ChatSettings {
 }
 
 impl ChatSettings {
-    /// Applies a changed or removed bookmark, and returns the write if the setting changed.
+    /// Updates a chat's setting from its changed or removed bookmark. Returns a store write if the setting changed.
     pub(crate) fn change(&mut self, chat: &str, bookmark: Option<&Element>) -> Option<DataWrite> {
         let setting = bookmark.and_then(NotifySetting::of);
         let before = match setting {
@@ -129,7 +129,7 @@ impl ChatSettings {
         })
     }
 
-    /// Removes all settings and returns the write.
+    /// Removes all notification settings, and returns the store write that deletes their records.
     pub(crate) fn clear(&mut self) -> DataWrite {
         self.0.clear();
         DataWrite::Clear { kind: KIND }
@@ -154,8 +154,8 @@ pub(crate) fn allows_push(message: &Stanza, account: AccountView<'_>) -> bool {
     }
 }
 
-/// Whether a message may mention the user. Only the client can tell for an encrypted one, and a room forwards only
-/// those that concern the user (XEP-0452).
+/// Whether a message may mention the user. Encrypted messages count, because the server cannot read them. So do
+/// XEP-0452 notifications, which a room sends only for mentions.
 fn mentions(message: &Stanza, account: AccountView<'_>) -> bool {
     let Some(room) = &message.from else {
         return false;

@@ -30,7 +30,7 @@ impl Feature for ContactAddresses {
     fn install(self: Box<Self>, _registry: &mut Registry) {}
 }
 
-/// Builds the form of §3. `None` if no contact is configured.
+/// Builds the disco#info form with the host's contact addresses (§3). `None` if none is configured.
 fn form(host: &Host) -> Option<Form> {
     let known = host
         .contacts
@@ -49,7 +49,7 @@ fn form(host: &Host) -> Option<Form> {
     ))
 }
 
-/// The names of the fields (§7.1).
+/// The name of the form field for a kind of contact address (§7.1).
 fn variable(kind: ContactKind) -> &'static str {
     match kind {
         ContactKind::Abuse => "abuse-addresses",

@@ -3,7 +3,7 @@
 use rookery_extension::{Spec, Standard, Status};
 use rookery_stanza::ns;
 
-/// All such standards, ordered by crate from the lowest layer up.
+/// The specs of the standards that other crates implement, ordered by crate from the lowest layer up.
 pub const SPECS: &[Spec] = &[
     ADDRESSES,
     PAYLOADS,
@@ -339,7 +339,7 @@ const OFFLINE: Spec = Spec {
         ),
         complete("XEP-0203", "Delayed Delivery", "2.0"),
     ],
-    // XEP-0160 §4.
+    // A server that stores offline messages advertises the `msgoffline` feature (XEP-0160 §4).
     host_features: &[ns::OFFLINE],
     ..Spec::EMPTY
 };

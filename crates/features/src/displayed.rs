@@ -10,11 +10,11 @@ use rookery_xml::Element;
 /// The PEP node through which clients share their read position.
 pub(crate) const NODE: &str = "urn:xmpp:mds:displayed:0";
 
-/// Builds the order that tells the account's home that `chat` was displayed up to a message.
+/// Builds the action that tells the account's home that `chat` was displayed up to a message.
 pub(crate) fn shown(account: &BareJid, chat: &str, displayed: &Element) -> Option<Order> {
     let chat = Jid::parse(chat).ok()?;
     let last = displayed.child(StanzaId::NAME, ns::STANZA_ID)?;
-    // A room's stanza id matches none of the account's rows, so treat all messages from the room as displayed.
+    // A room's stanza id is not in the account's message log, so treat all messages from the room as displayed.
     let row = if last.attribute("by") == Some(account.as_str()) {
         last.attribute("id")?.parse().ok()?
     } else {

@@ -7,7 +7,7 @@ use rookery_lifecycle::Clock;
 use rookery_stanza::date;
 use rookery_xml::Element;
 
-/// The namespace of requests and answers.
+/// The namespace of XEP-0202: Entity Time.
 const NAMESPACE: &str = "urn:xmpp:time";
 
 /// Answers time requests to a host.
@@ -16,7 +16,7 @@ pub struct EntityTime {
     clock: Clock,
 }
 
-/// Asks a host for the time.
+/// The IQ request that asks a host for its time.
 const TIME: PlainRequest = PlainRequest {
     method: IqMethod::Get,
     name: "time",

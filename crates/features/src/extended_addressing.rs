@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ConfigError, FeatureContext};
 
-/// The namespace of addresses, which is also the feature.
+/// The XEP-0033 namespace, which is also the disco feature.
 const NAMESPACE: &str = "http://jabber.org/protocol/address";
 
 /// `[features.extended_addressing]`: multicast of one stanza to many recipients (XEP-0033).
@@ -42,9 +42,9 @@ pub struct ExtendedAddressing {
 label! {
     /// Why a multicast stanza was rejected.
     enum Reason("reason") {
-        /// Its addresses are invalid.
+        /// The stanza's addresses are invalid.
         Malformed = "malformed",
-        /// It has too many addresses, or its copies are too large.
+        /// The stanza has too many addresses, or its copies are too large.
         TooMany = "too_many",
         /// This kind of stanza may not be multicast.
         Forbidden = "forbidden",
@@ -66,7 +66,7 @@ enum Role {
 #[derive(Debug)]
 struct Address {
     role: Role,
-    /// The recipient, unless the address is not one or is marked as delivered.
+    /// The JID that gets a copy. `None` if the address is not `to`, `cc` or `bcc`, or is marked as delivered.
     receiver: Option<Jid>,
     element: Element,
 }
@@ -83,7 +83,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// §9: "more than 20 and less than 100".
+    /// Checks the limits. §9 requires an address limit of "more than 20 and less than 100".
     pub(crate) fn validate(&self) -> Result<(), ConfigError> {
         if !(21..=99).contains(&self.max_addresses) {
             let key = "extended_addressing.max_addresses";
@@ -110,7 +110,7 @@ impl ExtendedAddressing {
         }
     }
 
-    /// Builds the copies, in address order.
+    /// Builds one copy of the stanza for each recipient, in address order.
     fn copies(&self, stanza: &Stanza) -> Result<Vec<Stanza>, (Reason, StanzaError)> {
         let addresses = self.addresses(stanza)?;
         let mut stripped = stanza.clone();
@@ -139,7 +139,8 @@ impl ExtendedAddressing {
         let most = self.settings.get().extended_addressing.max_bytes;
         if copies.iter().map(Stanza::size).sum::<usize>() > most {
             let error = StanzaError::new(Condition::NotAcceptable);
-            return Err((Reason::TooMany, error.with_text("too large for so many")));
+            let error = error.with_text("the stanza is too large for this many recipients");
+            return Err((Reason::TooMany, error));
         }
         Ok(copies)
     }

@@ -17,7 +17,7 @@ use sha2::Sha256;
 
 use crate::ConfigError;
 
-/// The namespace of the requests, which is also the feature.
+/// The XEP-0215 namespace, which is also the disco feature.
 const NAMESPACE: &str = "urn:xmpp:extdisco:2";
 
 /// `[features.external_services]`: STUN and TURN servers, such as coturn, for audio and video calls (XEP-0215).
@@ -46,7 +46,7 @@ struct IceServer {
     transport: &'static str,
 }
 
-/// Answers requests.
+/// Gives clients the configured STUN and TURN servers (XEP-0215).
 #[derive(Debug)]
 pub(crate) struct ExternalServices {
     servers: Vec<IceServer>,
@@ -56,16 +56,16 @@ pub(crate) struct ExternalServices {
 /// Selects the servers that a client asks for.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ServiceFilter {
-    /// Only servers of this kind.
+    /// If set, matches only servers of this type, such as `turn`.
     kind: Option<String>,
-    /// Only servers with this host name.
+    /// If set, matches only servers with this host name.
     host: Option<String>,
     port: Option<u16>,
 }
 
-/// `<services/>`
+/// A `<services/>` request, which lists the STUN and TURN servers.
 pub(crate) struct ServicesRequest(ServiceFilter);
-/// `<credentials/>`
+/// A `<credentials/>` request, which asks for temporary credentials for one server.
 pub(crate) struct CredentialsRequest(ServiceFilter);
 
 struct CredentialsHandler(ExternalServices);
@@ -87,7 +87,7 @@ impl Config {
         let unreadable = |address: &&String| IceServer::read(address).is_none();
         if let Some(address) = self.addresses.iter().find(unreadable) {
             let text = format!(
-                "\"{address}\" is no such address; write it like turn:turn.example.org:3478?transport=udp"
+                "contains \"{address}\", which is not a STUN or TURN URI like turn:turn.example.org:3478?transport=udp"
             );
             return Err(ConfigError::new("external_services.addresses", text));
         }
@@ -104,7 +104,7 @@ impl Config {
 // === impl IceServer ===
 
 impl IceServer {
-    /// Reads an address (RFC 7064 §3.1, RFC 7065 §3.1).
+    /// Parses a STUN or TURN URI (RFC 7064 §3.1, RFC 7065 §3.1).
     fn read(address: &str) -> Option<Self> {
         let (kind, rest) = address.split_once(':')?;
         let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
@@ -204,9 +204,9 @@ impl ExternalServices {
 
 /// The account's part of a TURN username. It is stable, so that coturn's `user-quota` applies.
 ///
-/// The JID itself will not do: TURN sends usernames in clear text, and coturn refuses backslashes and quotes.
+/// The JID itself is unsuitable: TURN sends usernames in clear text, and coturn refuses backslashes and quotes.
 fn pseudonym(secret: &str, account: &BareJid) -> Option<String> {
-    // Not HMAC-SHA1, whose outputs under this key are passwords.
+    // Use HMAC-SHA256, because an HMAC-SHA1 output under this secret would be a valid TURN password.
     let mut hash = Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?;
     hash.update(account.as_str().as_bytes());
     Some(HEXLOWER.encode(hash.finalize().into_bytes().get(..16)?))
@@ -243,7 +243,7 @@ impl Feature for ExternalServices {
     }
 }
 
-/// Only local users get a reply.
+/// The requests must be addressed to a host, and only local users get a reply.
 const SCOPE: Scope = Scope {
     host: true,
     account: None,

@@ -15,10 +15,10 @@ use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataUpdate, DataWrite, Datum, StoreError};
 use rookery_xml::Element;
 
-/// The namespace of the request, which is also the feature.
+/// The XEP-0012 namespace, which is also the disco feature.
 const NAMESPACE: &str = "jabber:iq:last";
 
-/// Record kind. An account has one record once it has gone offline.
+/// The store's record kind for the last logout. An account has one such record once it has gone offline.
 const KIND: &str = "last_activity";
 
 /// Maximum stored length of a status, in bytes.
@@ -30,7 +30,7 @@ pub struct LastActivity {
     answers: LastActivityHandler,
 }
 
-/// Answers requests.
+/// Answers last activity requests to hosts and accounts.
 #[derive(Debug)]
 struct LastActivityHandler {
     clock: Clock,
@@ -48,7 +48,7 @@ struct LastActivityRequest;
 /// The time and status of an account's last unavailable presence. Kept in memory while the account is offline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LastLogout {
-    /// In unix milliseconds.
+    /// The time of the logout, in unix milliseconds.
     at: u64,
     status: String,
 }
@@ -119,14 +119,14 @@ impl IqHandler for LastActivityHandler {
     fn handle(&self, LastActivityRequest: LastActivityRequest, context: IqContext<'_>) -> Answer {
         let account = context.account;
         Answer::Now(match context.addressee {
-            // §5.
+            // A host reports its uptime (§5).
             Addressee::Host => {
                 let up = self.clock.unix_millis().saturating_sub(self.started);
                 Ok(Some(query(up, "")))
             }
-            // §3, §8.
+            // Only presence subscribers may see an account's last activity (§3, §8).
             Addressee::Account(_, Relation::Stranger) => Err(Condition::Forbidden.into()),
-            // §3: the account is online. Its own requests imply that.
+            // An online account reports 0 seconds (§3). An account that asks about itself is online.
             Addressee::Account(_, Relation::Own) => Ok(Some(query(0, ""))),
             Addressee::Account(..) if account.available => Ok(Some(query(0, ""))),
             Addressee::Account(..) => match account.kept.get::<LastLogout>() {
@@ -134,7 +134,7 @@ impl IqHandler for LastActivityHandler {
                     let away = account.now.saturating_sub(departure.at);
                     Ok(Some(query(away, &departure.status)))
                 }
-                None => Err(Condition::ItemNotFound.into()), // never here
+                None => Err(Condition::ItemNotFound.into()), // The account was never online.
             },
         })
     }
@@ -165,12 +165,12 @@ impl SessionEvents for LogoutRecorder {
                 let update = DataUpdate {
                     account: account.jid.clone(),
                     writes: vec![departure.write()],
-                    limit: u64::MAX, // one small record, which no client chooses to have
+                    limit: u64::MAX, // No quota: the record is small, and the client did not request it.
                 };
                 let kept = StateUpdate::new(Some(departure));
                 vec![Order::Keep(kept), Order::Store(update)]
             }
-            // An online account does not need its departure in memory.
+            // The last logout is not reported while the account is online, so free its memory.
             Kind::Presence(PresenceType::Available)
                 if account.kept.get::<LastLogout>().is_some() =>
             {

@@ -110,20 +110,20 @@ pub struct Config {
     pub external_services: external_services::Config,
 }
 
-/// An invalid setting.
+/// An invalid setting in the `[features]` section.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("features.{key} {text}")]
 pub struct ConfigError {
-    /// The key, below `features`.
+    /// The path of the setting within `[features]`.
     pub key: &'static str,
-    /// The problem with its value.
+    /// Why the setting's value is invalid.
     pub text: String,
 }
 
 /// Dependencies of the features, other than their configuration.
 #[derive(Clone, Debug)]
 pub struct FeatureContext {
-    /// The clock.
+    /// The source of the current time.
     pub clock: Clock,
     /// The store of accounts and their records.
     pub store: Arc<dyn Store>,
@@ -205,7 +205,7 @@ impl ConfigError {
     }
 }
 
-/// Returns all features in installation order. They read `settings` on use, and so follow reloads.
+/// Returns all features in installation order. They read `settings` on each use, so configuration reloads apply.
 pub fn catalog(settings: &Settings<Config>, parts: &FeatureContext) -> Vec<Box<dyn Feature>> {
     let config = settings.keep();
     let records = AccountRecords::new(parts.store.clone(), config.bytes_per_account);

@@ -32,7 +32,7 @@ impl Feature for OutageStatus {
     fn install(self: Box<Self>, _registry: &mut Registry) {}
 }
 
-/// Builds the form of §2.1. `None` if no document is configured.
+/// Builds the disco#info form with the URLs of the host's status documents (§2.1). `None` if none is configured.
 fn form(host: &Host) -> Option<Form> {
     let known = !host.outages.is_empty();
     let addresses = Field::new("external-status-addresses")

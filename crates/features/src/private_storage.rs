@@ -24,7 +24,7 @@ use rookery_storage::records::{AccountRecords, StoredElement, refusal};
 
 const NAMESPACE: &str = "jabber:iq:private";
 
-/// Record kind. Each record is named `{namespace}name` after its element.
+/// The store's record kind for private XML. Each record is named `{namespace}name` after its element.
 const KIND: &str = "private";
 
 /// `[features.private_storage]`: private XML that clients store on the server (XEP-0049), such as bookmarks, notes
@@ -126,7 +126,7 @@ impl PrivateStorage {
             names.dedup();
             if names.len() > most {
                 let error = StanzaError::new(Condition::ResourceConstraint);
-                return Err(error.with_text("too many elements"));
+                return Err(error.with_text("too many elements in private storage"));
             }
             let Some((node, rooms)) = node.zip(rooms) else {
                 return Ok(Vec::new());
@@ -177,7 +177,7 @@ impl PrivateStorage {
     }
 }
 
-/// Reads the XEP-0048 element as it is stored here. Its rooms are outdated once the account has the XEP-0402 node.
+/// Reads the XEP-0048 element from private storage. Its rooms are outdated once the account has the XEP-0402 node.
 pub(crate) async fn bookmarks(
     records: &AccountRecords,
     account: &BareJid,

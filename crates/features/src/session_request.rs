@@ -10,7 +10,7 @@ use rookery_extension::{
 use rookery_stanza::ns;
 use rookery_xml::Element;
 
-/// Announces and grants sessions.
+/// Advertises and answers the legacy session establishment request of RFC 3921.
 #[derive(Debug)]
 pub struct SessionRequest;
 

@@ -22,7 +22,7 @@ pub struct SoftwareVersion {
     operating_system: Option<&'static str>,
 }
 
-/// Asks a host for the version.
+/// The IQ request that asks a host for its software version.
 const VERSION: PlainRequest = PlainRequest {
     method: IqMethod::Get,
     name: "query",

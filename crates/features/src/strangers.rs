@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::FeatureContext;
 
-/// Maximum number of correspondents remembered per account.
+/// Maximum number of strangers that an account is remembered to have written to.
 const MAX_CORRESPONDENTS: usize = 500;
 
 /// `[features.strangers]`: messages from strangers. A stranger is a user of another server who is not in the
@@ -131,8 +131,8 @@ impl Feature for Strangers {
 }
 
 impl SessionEvents for Strangers {
-    /// Lets the recipient of a message or an IQ set (such as a pubsub subscription) reply. Receipts and IQ gets do
-    /// not count, because clients send them automatically, even to strangers.
+    /// Remembers the recipient of a message or an IQ set (such as a pubsub subscription), so that their replies are
+    /// accepted. Receipts and IQ gets do not count, because clients send them automatically, even to strangers.
     fn sent_to_other_server(&self, stanza: &Stanza, account: AccountView<'_>) -> Vec<Order> {
         let is_meant = match stanza.kind {
             Kind::Message(MessageType::Chat | MessageType::Normal) => {

@@ -24,10 +24,10 @@ use unicode_normalization::UnicodeNormalization as _;
 use crate::{ConfigError, FeatureContext, vcard, vcard4};
 use rookery_storage::records::{StoredElement, refusal};
 
-/// The namespace of the requests, which is also the feature.
+/// The XEP-0055 namespace, which is also the disco feature.
 const NAMESPACE: &str = "jabber:iq:search";
 
-/// The fields of §5.2, with their labels and vCard paths.
+/// The searchable fields (§5.2), with their labels and vCard paths.
 const FIELDS: [SearchField; 4] = [
     SearchField::new("first", "Given name", &["N", "GIVEN"]),
     SearchField::new("last", "Family name", &["N", "FAMILY"]),
@@ -156,7 +156,7 @@ fn user((account, datum): &(BareJid, Datum)) -> Option<(&BareJid, Element)> {
     Some((account, vcard.0))
 }
 
-/// Results as the elements of §2.
+/// Builds the search results as legacy `<item/>` elements (§2).
 fn field_results(users: &[(&BareJid, Element)]) -> Element {
     let mut query = Element::new("query", NAMESPACE);
     for (account, vcard) in users {
@@ -169,7 +169,7 @@ fn field_results(users: &[(&BareJid, Element)]) -> Element {
     query
 }
 
-/// Results as a data form (§3).
+/// Builds the search results as a data form (§3).
 fn form_results(users: &[(&BareJid, Element)]) -> Element {
     let mut form = Form::of_kind(FormType::Result, NAMESPACE).to_element();
     let field = |name, label, kind| {

@@ -21,10 +21,10 @@ use crate::vcard_avatar::{self, PhotoHash};
 use crate::{ConfigError, avatar_conversion, user_search, vcard4};
 use rookery_storage::records::{AccountRecords, StoredElement, refusal};
 
-/// The namespace of vCards, which is also the feature.
+/// The XEP-0054 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "vcard-temp";
 
-/// Record kind. An account has at most one such record.
+/// The store's record kind for vCards. An account has at most one such record.
 pub(crate) const KIND: &str = "vcard";
 
 /// `[features.vcard]`: user profiles (XEP-0054), including the photo.
@@ -86,8 +86,8 @@ impl VCard {
 
     /// Gets an account's vCard (§3.1, §3.3).
     ///
-    /// An account without a vCard looks like one that does not exist. An emptied vCard is empty for everybody. The
-    /// photo has the access rules of the avatar nodes (XEP-0398), and the rest those of the vCard4 node.
+    /// To other users, an account without a vCard looks like one that does not exist, but an emptied vCard is
+    /// returned as empty. The avatar nodes control access to the photo (XEP-0398), and the vCard4 node to the rest.
     fn get(&self, context: &IqContext<'_>, relation: Relation) -> Answer {
         let records = self.records.clone();
         let account = context.account.jid.clone();
@@ -128,7 +128,8 @@ impl VCard {
     /// Replaces the vCard (§3.2), and with it the photo hash, the PEP avatar (XEP-0398) and the vCard4 (XEP-0292).
     fn set(&self, context: &IqContext<'_>, mut vcard: Element) -> Answer {
         let (photo, before) = (PhotoHash::of(&vcard), context.account.kept.get());
-        // The avatar nodes take larger images than a vCard may have, and clients send back the photo that they got.
+        // An unchanged photo does not count against the size limit. A PEP avatar may be larger than the limit, and
+        // clients send back the photo that they received.
         let is_unchanged = photo.is_some() && photo.as_ref() == before;
         let unchanged = vcard.child("PHOTO", NAMESPACE).filter(|_| is_unchanged);
         let size = |element: &Element| element.to_bytes("").len();
@@ -142,7 +143,7 @@ impl VCard {
         let before = before.filter(|_| has_node);
         let changes = self.eventing.look(context.account, |service| {
             let mut changes = avatar_conversion::changes(service, &vcard, photo.as_ref(), before)?;
-            // Without the node, vCard4 requests get a conversion of this vCard.
+            // Update the vCard4 node only if it exists. Without it, vCard4 requests get a conversion of this vCard.
             if service.nodes.get(vcard4::NODE).is_some() {
                 let newer = ("current".into(), vcard4::from_temp(&vcard));
                 let change = service.on_behalf(vcard4::NODE, &[])?;
@@ -155,7 +156,7 @@ impl VCard {
             Err(error) => return Answer::Now(Err(error)),
         };
         if photo.is_some() {
-            // The photo is stored in the avatar nodes instead.
+            // Remove the photo from the stored vCard, because the avatar nodes store it.
             vcard.retain_children(|child| !child.is("PHOTO", NAMESPACE));
         }
         let besides = SideEffects {
@@ -284,7 +285,7 @@ impl IqHandler for VCard {
             (VCardRequest::Set(vcard), Addressee::Account(_, Relation::Own)) => {
                 self.set(&context, vcard)
             }
-            // §3.2.
+            // Only the owner may change a vCard (§3.2).
             (VCardRequest::Set(_), _) => Answer::Now(Err(Condition::Forbidden.into())),
         }
     }

@@ -21,7 +21,7 @@ use crate::vcard;
 /// Namespace of the avatar update element in presence.
 const UPDATE: &str = "vcard-temp:x:update";
 
-/// Record kind. An account with a photo has one such record.
+/// The store's record kind for photo hashes. An account with a photo has one such record.
 const KIND: &str = "vcard_avatar";
 
 /// Puts the hash of an account's photo into the presence of its clients.
@@ -66,7 +66,7 @@ impl PhotoHash {
         (!image.is_empty()).then_some(image)
     }
 
-    /// The id of an avatar, which is the hash of its image (XEP-0084 §4.1).
+    /// Wraps the item id of a PEP avatar, which is the hash of its image (XEP-0084 §4.1).
     pub(crate) fn from_id(id: &str) -> Self {
         Self(id.to_ascii_lowercase().into())
     }

@@ -37,13 +37,13 @@ pub struct Config {
     pub max_preferences: usize,
 }
 
-/// An invalid setting.
+/// An invalid setting in the `[archive]` section.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("archive.{key} {text}")]
 pub struct ConfigError {
-    /// The key, below `archive`.
+    /// The name of the setting within `[archive]`.
     pub key: &'static str,
-    /// The problem with its value.
+    /// Why the setting's value is invalid.
     pub text: &'static str,
 }
 

@@ -45,8 +45,8 @@ pub struct Archive {
     preferences: PreferencesHandler,
 }
 
-/// Accepts requests from any sender, because §8.1 specifies the error for unauthorised ones. That error is the same
-/// whether or not the account exists.
+/// The archive handlers accept requests from any sender, so that they can answer unauthorised ones with the error of
+/// §8.1. That error is the same whether or not the account exists.
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Stranger),
@@ -142,7 +142,7 @@ impl Feature for Archive {
                     note: "Tombstones in account and room archives.",
                 },
             ],
-            // XEP-0424 §"Discovering support": a server feature, so both host and account announce it.
+            // XEP-0424 §"Discovering support" calls retraction a server feature, so host and account both announce it.
             switched_host_features: |host| if host.archive { &[RETRACTIONS] } else { &[] },
             switched_account_features: account_features,
             ..Spec::EMPTY

@@ -17,17 +17,17 @@ use rookery_xml::Element;
 use super::{Config, ERROR_FOR_OTHERS, SCOPE, admit};
 use rookery_storage::records::AccountRecords;
 
-/// Record kind. An account has at most one such record.
+/// The store's record kind for archiving preferences. An account has at most one such record.
 const KIND: &str = "archive";
 
-/// Gets and sets preferences (§2.1).
+/// Gets and sets an account's archiving preferences (§2.1).
 #[derive(Debug)]
 pub(super) struct PreferencesHandler {
     settings: Settings<Config>,
     records: AccountRecords,
 }
 
-/// `<prefs/>`.
+/// A `<prefs/>` request, which gets or sets the archiving preferences.
 pub(super) enum PreferencesRequest {
     Get,
     Set(Preferences),
@@ -76,7 +76,8 @@ impl PreferencesHandler {
     fn set(&self, wanted: Preferences, context: &IqContext<'_>) -> Answer {
         if wanted.always.len() + wanted.never.len() > self.settings.get().max_preferences {
             let error = StanzaError::new(Condition::ResourceConstraint);
-            return Answer::Now(Err(error.with_text("too many addresses")));
+            let text = "too many addresses in the archiving preferences";
+            return Answer::Now(Err(error.with_text(text)));
         }
         let (records, account) = (self.records.clone(), context.account.jid.clone());
         let fence = context.account.fence;
@@ -86,7 +87,7 @@ impl PreferencesHandler {
             records
                 .write(account, fence, vec![write(kept.as_ref())])
                 .await?;
-            // The new preferences already apply to the next stanza.
+            // Update the state before replying, so that the new preferences apply to the next stanza.
             Ok(Outcome {
                 answer: Ok(Some(answer)),
                 before: vec![Order::Keep(StateUpdate::new(kept))],

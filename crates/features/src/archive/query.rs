@@ -20,7 +20,7 @@ use super::{Config, ERROR_FOR_OTHERS, SCOPE, admit};
 use crate::FeatureContext;
 use rookery_storage::records::refusal;
 
-/// Answers queries.
+/// Answers archive queries (XEP-0313 §4).
 pub(super) struct QueryHandler {
     log: Arc<dyn MessageLog>,
     settings: Settings<Config>,
@@ -28,12 +28,12 @@ pub(super) struct QueryHandler {
     metrics: Metrics,
 }
 
-/// Answers requests for metadata.
+/// Answers requests for archive metadata (XEP-0313 §5).
 pub(super) struct MetadataHandler {
     log: Arc<dyn MessageLog>,
 }
 
-/// `<query/>`.
+/// A MAM `<query/>` request.
 pub(super) enum QueryRequest {
     /// Requests the supported query fields (§4.1.5).
     Form,
@@ -41,7 +41,7 @@ pub(super) enum QueryRequest {
     Query(Box<Query>),
 }
 
-/// `<metadata/>`.
+/// A `<metadata/>` request, which asks for the first and last message of the archive.
 pub(super) struct MetadataRequest;
 
 #[derive(Clone, Debug)]
@@ -126,7 +126,7 @@ impl QueryHandler {
     }
 }
 
-/// Performs the log reads that the query needs.
+/// Runs an archive query to completion by performing the message log reads that it needs.
 async fn ask(
     log: &dyn MessageLog,
     account: &BareJid,
@@ -142,7 +142,7 @@ async fn ask(
     }
 }
 
-/// Performs one log read.
+/// Performs one read of the account's message log.
 async fn put(
     log: &dyn MessageLog,
     account: &BareJid,

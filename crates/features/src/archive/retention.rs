@@ -15,25 +15,25 @@ use tokio::time::sleep;
 use super::Config;
 use super::config::RetentionLimits;
 
-/// Number of logs listed per store request.
+/// Number of message logs listed per store request.
 const LOGS_PER_PAGE: usize = 100;
 
-/// Rows removed per step, which takes a few milliseconds.
+/// Messages removed per store request. One such step takes a few milliseconds.
 const ROWS_PER_STEP: usize = 500;
 
-/// Pause between steps. Limits the task to 25 000 removed rows, or 50 checked logs, per second.
+/// Pause between steps. Limits the task to 25 000 removed messages, or 50 checked message logs, per second.
 const STEP_PAUSE: Duration = Duration::from_millis(20);
 
-/// Minimum for the time span of expired messages that one round may remove from a log, in milliseconds.
+/// Lower bound for the cap on how much history one retention round removes from a message log, in milliseconds.
 ///
-/// The span is [`CATCH_UP_FACTOR`] times the duration of a round if that is longer. More is due after long
-/// downtime, after retention was shortened, or when the clock is wrong. The cap gives the operator time to notice.
+/// The cap is [`CATCH_UP_FACTOR`] times the duration of a round if that is longer. More history expires at once after
+/// long downtime, after retention was shortened, or when the clock is wrong. The cap gives operators time to notice.
 const MIN_STRIDE_MS: u64 = 3 * 24 * 60 * 60 * 1000;
 
 /// How many times faster than real time a backlog of expired messages is removed.
 const CATCH_UP_FACTOR: u32 = 72;
 
-/// Pause between rounds.
+/// Pause between retention rounds, each of which trims all message logs.
 const ROUND_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// Delay before a retry after a store failure.
@@ -45,7 +45,7 @@ pub struct RetentionContext {
     pub log: Arc<dyn MessageLog>,
     /// The normalised name and archive settings of each host.
     pub hosts: Settings<Vec<(String, Config)>>,
-    /// The clock.
+    /// The clock that determines the age of messages.
     pub clock: Clock,
     /// The metrics registry.
     pub metrics: Registry,
@@ -58,7 +58,7 @@ pub(super) struct Trimmer {
     clock: Clock,
     metrics: Metrics,
     ledger: rookery_delivery::Metrics,
-    /// Maximum time span of messages that this round removes from a log, in milliseconds.
+    /// Maximum time span of expired messages that this round removes from one message log, in milliseconds.
     stride: u64,
 }
 
@@ -72,7 +72,7 @@ pub(super) struct Metrics {
 }
 
 label! {
-    /// Why a removed row had been stored.
+    /// Why a removed message had been stored.
     enum RemovedRow("kept") {
         /// The message was archived.
         Archived = "archived",
@@ -84,27 +84,27 @@ label! {
 label! {
     /// How a round ended.
     enum RoundResult("result") {
-        /// All logs were checked.
+        /// All message logs were checked.
         Done = "done",
         /// The store failed.
         Failed = "failed",
     }
 }
 
-/// Totals of one round.
+/// Totals of one retention round over all message logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RoundStats {
     pub(super) logs: usize,
     pub(super) removed: usize,
     pub(super) lost: usize,
-    /// Logs with more expired messages than one round may remove.
+    /// Number of message logs with more expired messages than one round may remove.
     pub(super) held_back: usize,
 }
 
-/// Starts the retention task, which runs until the scope ends.
+/// Starts the retention task, which runs until its task scope is closed.
 ///
 /// # Errors
-/// Fails if the scope is closed.
+/// Fails if the task scope is already closed.
 pub fn start(parts: RetentionContext, scope: &TaskScope) -> Result<(), ScopeClosed> {
     let trimmer = Trimmer::new(parts);
     scope.spawn("archive-retention", async move { trimmer.run().await })
@@ -130,7 +130,7 @@ impl Trimmer {
         }
     }
 
-    /// Runs rounds forever.
+    /// Runs retention rounds forever, with a pause after each.
     pub(super) async fn run(mut self) -> ! {
         loop {
             let began = self.clock.now();
@@ -147,7 +147,7 @@ impl Trimmer {
         }
     }
 
-    /// Trims each log of each host once.
+    /// Runs one retention round, which trims each message log of each host.
     pub(super) async fn round(&self) -> Result<RoundStats, StoreError> {
         let began = self.clock.now();
         let mut round = RoundStats::default();
@@ -216,7 +216,7 @@ impl Trimmer {
         }
     }
 
-    /// Trims one account's log in steps.
+    /// Removes the expired messages from one account's message log, in small steps.
     async fn account(
         &self,
         account: &BareJid,
@@ -245,7 +245,8 @@ impl Trimmer {
                 .of(RemovedRow::Archived)
                 .add(removed as u64);
             self.metrics.rows.of(RemovedRow::Owed).add(lost as u64);
-            // The ledger settled these when they were stored, so accept them again before counting the loss.
+            // The delivery metrics counted these messages as done when they were stored. Count them as accepted
+            // again before counting them as lost, so that the totals still balance.
             self.ledger.accept(lost as u64);
             self.ledger.lose(Lost::Expired, lost as u64);
             round.removed += removed;
@@ -261,8 +262,8 @@ impl Trimmer {
         }
     }
 
-    /// Returns the latest time that this round may use as "now" for a log: the time at which its oldest message
-    /// expires, plus one stride.
+    /// Returns the latest time that this round may use as "now" for a message log: the time at which its oldest
+    /// message expires, plus the maximum span that a round may remove.
     async fn reach(&self, account: &BareJid, kept: RetentionLimits) -> Result<u64, StoreError> {
         let reach =
             |first: RowId, age: u64| first.time().saturating_add(age).saturating_add(self.stride);

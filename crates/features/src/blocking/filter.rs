@@ -8,7 +8,7 @@ use rookery_xml::Element;
 use super::list::{BlockList, is_own};
 use crate::privacy_lists::{self, replaces_block_list};
 
-/// The namespace of the application-specific condition.
+/// The namespace of `<blocked/>`, the application-specific error condition.
 const ERRORS: &str = "urn:xmpp:blocking:errors";
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
@@ -62,7 +62,7 @@ impl StanzaFilter for Filter {
     /// Bounces stanzas to blocked addresses (§3.3). Errors and IQ results cannot be bounced, so they are dropped.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         let Some(to) = &stanza.to else {
-            return Verdict::Pass; // a broadcast, which shares_presence is asked about
+            return Verdict::Pass; // Presence broadcasts are filtered by `shares_presence`.
         };
         if !is_blocked(account, to) || is_replaced(account, stanza.from.as_ref()) {
             return Verdict::Pass;
@@ -126,7 +126,7 @@ pub(crate) fn keep_out(stanza: &Stanza, account: AccountView<'_>) -> Verdict {
         from.is_some_and(|from| account.sessions.nickname_in(from).is_some())
     };
     match stanza.kind {
-        // Rooms take an error for a private message as a sign that the recipient is gone (XEP-0045 §18.1.2).
+        // Do not bounce a private MUC message: the room would remove the user from it (XEP-0045 §18.1.2).
         Kind::Message(_) if is_from_room() => Verdict::Ignore,
         Kind::Message(MessageType::Normal | MessageType::Chat) => unavailable(),
         Kind::Iq(_) if stanza.is_request() => unavailable(),

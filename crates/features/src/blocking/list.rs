@@ -7,7 +7,7 @@ use rookery_stanza::{BareJid, Jid};
 use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataWrite, Datum, StoreError};
 
-/// Record kind. There is one record per blocked address, named by the address.
+/// The store's record kind for block lists. There is one record per blocked address, named by the address.
 const KIND: &str = "blocking";
 
 /// The addresses that an account blocks.
@@ -16,10 +16,10 @@ pub(crate) struct BlockList {
     jids: BTreeSet<Jid>,
 }
 
-/// The record of a blocked address. It has no body.
+/// The stored record of a blocked address. The address is the record's name, so the body is empty.
 struct BlockedRecord;
 
-/// Builds the write that adds an address to the list.
+/// Builds the store write that adds an address to the block list.
 pub(crate) fn put(jid: &Jid) -> DataWrite {
     DataWrite::Put {
         kind: KIND,
@@ -29,7 +29,7 @@ pub(crate) fn put(jid: &Jid) -> DataWrite {
     }
 }
 
-/// Builds the write that removes an address from the list.
+/// Builds the store write that removes an address from the block list.
 pub(crate) fn remove(jid: &Jid) -> DataWrite {
     DataWrite::Remove {
         kind: KIND,
@@ -37,7 +37,7 @@ pub(crate) fn remove(jid: &Jid) -> DataWrite {
     }
 }
 
-/// Builds the write that clears the list.
+/// Builds the store write that clears the block list.
 pub(super) fn clear() -> DataWrite {
     DataWrite::Clear { kind: KIND }
 }

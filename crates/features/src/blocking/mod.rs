@@ -30,7 +30,7 @@ use crate::reports::Reports;
 use crate::{ConfigError, FeatureContext};
 use rookery_storage::records::AccountRecords;
 
-/// The request namespace, which is also the disco feature and the topic that sessions follow.
+/// The XEP-0191 namespace. It is also the disco feature, and the topic that sessions subscribe to for pushes.
 const NAMESPACE: &str = "urn:xmpp:blocking";
 
 /// `[features.blocking]`: per-account block lists (XEP-0191).
@@ -52,11 +52,11 @@ pub struct Blocking {
     filter: Filter,
 }
 
-/// Returns the list (§3.2).
+/// Answers requests for the block list (§3.2).
 #[derive(Debug)]
 struct ListHandler;
 
-/// Adds to the list (§3.3).
+/// Answers requests to add addresses to the block list (§3.3).
 #[derive(Debug)]
 struct BlockHandler {
     settings: Settings<crate::Config>,
@@ -64,13 +64,13 @@ struct BlockHandler {
     reports: Reports,
 }
 
-/// Removes from the list (§3.4, §3.5).
+/// Answers requests to remove addresses from the block list (§3.4, §3.5).
 #[derive(Debug)]
 struct UnblockHandler {
     records: AccountRecords,
 }
 
-/// Only the account itself manages its list.
+/// Only the account itself manages its block list.
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Own),
@@ -165,7 +165,7 @@ impl IqHandler for BlockHandler {
     type Request = Block;
     const SCOPE: Scope = SCOPE;
 
-    /// §3.3.
+    /// Blocks the addresses, hides the account's presence from them, and pushes the change to its sessions (§3.3).
     fn handle(&self, Block(items): Block, context: IqContext<'_>) -> Answer {
         let account = context.account.jid.clone();
         let before = kept_list(context.account.kept);
@@ -175,7 +175,7 @@ impl IqHandler for BlockHandler {
         let writes: Vec<DataWrite> = new.map(put).collect();
         if after.len() > self.settings.get().blocking.max_items {
             let error = StanzaError::new(Condition::ResourceConstraint);
-            return Answer::Now(Err(error.with_text("the list is full")));
+            return Answer::Now(Err(error.with_text("the block list is full")));
         }
         let hidden = audience(&account, &added, &before);
         let told = contacts_changed(context.account, &before, &after);
@@ -283,8 +283,8 @@ fn contacts_changed(account: AccountView<'_>, before: &BlockList, after: &BlockL
     orders
 }
 
-/// Returns the items whose view of the account's presence changes. Excludes the account itself and addresses that
-/// the rest of the list blocks.
+/// Returns the blocked or unblocked addresses that need a presence update from the account. Excludes the account
+/// itself and addresses that the rest of the block list still blocks.
 fn audience(account: &BareJid, items: &[Jid], rest: &BlockList) -> Vec<Jid> {
     let others = items
         .iter()

@@ -8,7 +8,7 @@ use super::NAMESPACE;
 use super::list::BlockList;
 use crate::reports;
 
-/// `<blocklist/>`: requests the list.
+/// `<blocklist/>`: requests the block list.
 pub(super) struct GetList;
 
 /// `<block/>`: the addresses to block.
@@ -86,7 +86,7 @@ impl IqRequest for Unblock {
 
 // === answers ===
 
-/// §3.2: one item for each address.
+/// Builds the `<blocklist/>` reply, with one item for each blocked address (§3.2).
 pub(super) fn list_element(list: Option<&BlockList>) -> Element {
     with_items(
         "blocklist",

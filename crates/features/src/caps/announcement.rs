@@ -10,14 +10,14 @@ use super::verification::Algorithm;
 /// Maximum attribute length. An announcement with a longer attribute is ignored.
 const MAX_ATTRIBUTE_BYTES: usize = 1024;
 
-/// A valid `<c/>` element.
+/// A valid XEP-0115 `<c/>` element from a client's presence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Announcement {
     /// The hash function; without one this is the legacy format (§13).
     pub(super) hash: Option<Box<str>>,
     pub(super) node: Box<str>,
     pub(super) ver: Box<str>,
-    /// Further features; only in the legacy format.
+    /// The `ext` attribute, which names additional feature sets. Only the legacy format has it.
     pub(super) ext: Box<str>,
 }
 
@@ -32,8 +32,8 @@ pub(super) struct CapsKey {
 // === impl Announcement ===
 
 impl Announcement {
-    /// Parses the announcement in a presence. `None` if there is no usable one, which does not withdraw an earlier
-    /// announcement (§8.4).
+    /// Parses the `<c/>` element in a presence. Returns `None` if it is missing or invalid; the client's earlier
+    /// announcement then stays in effect (§8.4).
     pub(super) fn of(presence: &Stanza) -> Option<Self> {
         let caps = presence.child("c", ns::CAPS).ok()??;
         let attribute = |name| caps.attribute(name).filter(|value| !value.is_empty());

@@ -38,7 +38,7 @@ label! {
 #[derive(Debug, Default)]
 struct LruEntries {
     entries: HashMap<CapsKey, Entry>,
-    /// The keys by their last use.
+    /// The cache keys, ordered from least to most recently used.
     order: BTreeMap<u64, CapsKey>,
     uses: u64,
     bytes: usize,

@@ -10,11 +10,11 @@ use super::announcement::Announcement;
 /// The disco features that a client reports.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Capabilities {
-    /// Sorted and deduplicated.
+    /// The feature names, sorted and deduplicated for binary search.
     features: Box<[Box<str>]>,
 }
 
-/// Capabilities of an account's available sessions that made an announcement.
+/// The capabilities of each of an account's available sessions whose presence had a XEP-0115 `<c/>` element.
 #[derive(Clone, Debug, Default)]
 pub(super) struct CapsBySession {
     list: Vec<Arc<SessionCaps>>,
@@ -25,9 +25,9 @@ pub(super) struct CapsBySession {
 pub(super) struct SessionCaps {
     pub(super) session: Jid,
     pub(super) announcement: Announcement,
-    /// `None` until the client replies, or if its reply was invalid.
+    /// The client's capabilities. `None` until it answers the disco#info query, or if its reply was invalid.
     pub(super) capabilities: Option<Arc<Capabilities>>,
-    /// Capabilities of the previous announcement, kept until the current one is resolved.
+    /// The capabilities of the previous announcement, kept until those of the current one are known.
     pub(super) earlier: Option<Arc<Capabilities>>,
 }
 

@@ -10,10 +10,10 @@ use rookery_storage::record::{Record, RecordError};
 
 use super::announcement::Announcement;
 
-/// Maximum number of clients tracked per account. An evicted client gets the last items again.
+/// Maximum number of remote clients tracked per account. An evicted client is sent the last PEP items again.
 const MAX_CLIENTS: usize = 512;
 
-/// Clients with their announcements, oldest first.
+/// The online clients of an account's remote contacts, with their caps announcements, oldest first.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ContactClients(VecDeque<Arc<(Jid, Announcement)>>);
 
@@ -33,7 +33,7 @@ impl ContactClients {
         clients.iter().find(|it| it.0 == *client).map(|it| &it.1)
     }
 
-    /// The account's list after a client has announced something, or has gone offline.
+    /// Returns the account's list with a client's announcement replaced, or for `None`, with the client removed.
     pub(super) fn updated(
         account: AccountView<'_>,
         client: &Jid,
@@ -51,7 +51,7 @@ impl ContactClients {
 
 impl SessionData for ContactClients {}
 
-/// The record is empty: a home that moves forgets the clients.
+/// Nothing is serialised, so a home that moves to another node forgets the remote clients.
 impl Record for ContactClients {
     const NAME: &'static str = "clients of remote contacts";
     const VERSION: u32 = 1;

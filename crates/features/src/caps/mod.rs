@@ -30,7 +30,7 @@ use self::own::OwnCapabilities;
 pub(crate) use self::own::node;
 use crate::{ConfigError, FeatureContext};
 
-/// Minimum cache size: the largest accepted reply must fit.
+/// Minimum size of the capabilities cache, chosen so that the largest accepted disco#info reply fits.
 const MIN_CACHE_BYTES: usize = 64 * 1024;
 
 /// `[features.caps]`: discovery of client capabilities (XEP-0115).

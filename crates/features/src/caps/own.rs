@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use super::verification::{Algorithm, Info};
 use crate::disco::info;
 
-/// Identifies the software (§4).
+/// The caps `node` attribute, which identifies this server software (§4).
 pub(super) const SOFTWARE: &str = "urn:uuid:6d7f0f6e-3c07-4b51-9d0c-7a1f5e2b8c44";
 
 /// Announces the server's capabilities in the stream features.
@@ -17,7 +17,7 @@ pub(super) struct OwnCapabilities;
 // === impl OwnCapabilities ===
 
 impl StreamFeature for OwnCapabilities {
-    /// §6.3.
+    /// Advertises the hash of the host's disco#info once the client has authenticated (§6.3).
     fn advertise(&self, stage: Stage, host: &Host, features: &Features) -> Option<Element> {
         let Stage::Binding = stage else { return None };
         let info = info::of_host(host, features);

@@ -29,7 +29,7 @@ struct SessionCapsMessage {
     ver: String,
     #[prost(string, tag = "5")]
     ext: String,
-    /// Whether the announcement is resolved, so that `features` is valid.
+    /// Whether the client's capabilities are known. If not, `features` is meaningless.
     #[prost(bool, tag = "6")]
     is_known: bool,
     #[prost(string, repeated, tag = "7")]

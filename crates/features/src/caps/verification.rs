@@ -22,13 +22,13 @@ const SOFTWARE_INFO: &str = "urn:xmpp:dataforms:softwareinfo";
 /// Maximum total number of identities, features and forms in a reply.
 const MAX_CHILDREN: usize = 512;
 
-/// Maximum length of the hash input.
+/// Maximum length of the string that is hashed to verify a disco#info reply.
 const MAX_BYTES: usize = 16 * 1024;
 
-/// Hash functions by their names at IANA (§8.1, §9.1; XEP-0300 §9.3).
+/// The supported hash functions for verification strings (§8.1, §9.1; XEP-0300 §9.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Algorithm {
-    /// Mandatory to implement (§9.1).
+    /// SHA-1, which every implementation must support (§9.1).
     Sha1,
     Sha256,
     Sha384,
@@ -66,7 +66,7 @@ struct HashInput {
 // === impl Algorithm ===
 
 impl Algorithm {
-    /// Looks up a supported algorithm by name.
+    /// Looks up a supported hash function by its IANA name.
     pub(super) fn named(name: &str) -> Option<Self> {
         Some(match name {
             "sha-1" => Self::Sha1,
@@ -77,7 +77,7 @@ impl Algorithm {
         })
     }
 
-    /// §5.1, step 9.
+    /// Hashes the text and encodes the digest in Base64 (§5.1, step 9).
     fn hash(self, text: &str) -> String {
         match self {
             Self::Sha1 => STANDARD.encode(Sha1::digest(text)),
@@ -106,7 +106,7 @@ impl<'a> Info<'a> {
         Ok(info)
     }
 
-    /// Reads and sorts. Strings are compared by their octets ("i;octet").
+    /// Parses a disco#info reply and sorts its parts. Strings are compared by their octets ("i;octet").
     pub(super) fn read(query: &'a Element) -> Self {
         let named = |name| {
             let children = query.children();
@@ -153,7 +153,7 @@ impl<'a> Info<'a> {
         algorithm.hash(&self.factors().text)
     }
 
-    /// Steps 3.3 to 3.5 of §5.4.
+    /// Whether the reply has no duplicate identities, features or form types (§5.4, steps 3.3 to 3.5).
     fn is_well_formed(&self) -> bool {
         let kinds: Vec<&str> = self.forms.iter().map(|(kind, _)| &**kind).collect();
         let is_of_one_kind = |(kind, form): &(Cow<'_, str>, Form)| {
@@ -195,7 +195,7 @@ impl<'a> Info<'a> {
             && forms.next().is_none_or(is_end)
     }
 
-    /// Steps 1 to 8 of §5.1.
+    /// Builds the string that is hashed, from the identities, features and forms (§5.1, steps 1 to 8).
     fn factors(&self) -> HashInput {
         let mut factors = HashInput::default();
         for identity in &self.identities {
@@ -263,7 +263,7 @@ impl HashInput {
         self.count += 1;
     }
 
-    /// Step 7, from 7.2.
+    /// Appends a form's fields other than `FORM_TYPE` and their values, both sorted (§5.1, from step 7.2).
     fn push_fields(&mut self, fields: &[Field]) {
         let others = fields.iter().filter(|field| !is_form_type(field));
         let named = others.filter_map(|field| Some((field.var.as_deref()?, &field.values)));

@@ -22,9 +22,9 @@ use rookery_xml::Element;
 use crate::FeatureContext;
 use rookery_storage::records::refusal;
 
-/// The namespace of the requests.
+/// The namespace of XEP-0494: Client Access Management.
 const NAMESPACE: &str = "urn:xmpp:cam:0";
-/// Only the owner gets a reply (§"Security Considerations").
+/// Only the account's owner may list or revoke its clients (§"Security Considerations").
 const SCOPE: Scope = Scope {
     host: false,
     account: Some(Relation::Own),
@@ -55,7 +55,7 @@ struct RevokeHandler(Clients);
 /// The sessions of an account at the time of a request.
 #[derive(Debug, Default)]
 struct ConnectedClients {
-    /// Clients that identified themselves.
+    /// The connected clients that identified themselves in SASL2.
     clients: BTreeSet<ClientId>,
     /// Resources of the sessions without a client id.
     resources: Vec<String>,
@@ -128,7 +128,7 @@ impl ConnectedClients {
     }
 }
 
-/// `<client/>`.
+/// Builds the `<client/>` element that describes a known client.
 fn described(client: &KnownClient, connected: bool) -> Element {
     let id = client.id.to_string();
     let time = |name, seconds: u64| {
@@ -181,7 +181,7 @@ fn with_rights(client: Element, auth: Element) -> Element {
     client.with_child(auth).with_child(permission)
 }
 
-/// The error for a client that knows the password: only a password change locks it out.
+/// The error for revoking a client that knows the password. Only a password change can lock that client out.
 fn password_reset_required() -> StanzaError {
     let reason = Element::new("password-reset-required", NAMESPACE);
     StanzaError::new(Condition::ServiceUnavailable).with_application(reason)

@@ -91,7 +91,7 @@ impl IqRequest for CommandRequest {
 }
 
 impl HostNodes for Commands {
-    /// §2.2: the list of commands, and each of them.
+    /// Answers disco#info for the command list node and for the node of each command (§2.2).
     fn info(&self, node: &str, context: &IqContext<'_>) -> Option<Element> {
         let (kind, name) = if node == ns::COMMANDS {
             ("command-list", "Commands")

@@ -39,7 +39,7 @@ impl AdHocCommand for EndSessions {
             }
         });
         let note = Command::note(match after.len() {
-            0 => "No session has ended.".to_owned(),
+            0 => "No sessions were ended.".to_owned(),
             1 => "One session has ended.".to_owned(),
             ended => format!("{ended} sessions have ended."),
         });
@@ -72,7 +72,7 @@ fn form(context: &IqContext<'_>) -> Form {
     Form::new(FormType::Form)
         .with_title("Where you are logged in")
         .with_instructions(
-            "Whoever knows your password can log in again. Change it if somebody else does.",
+            "Anyone who knows your password can log in again. Change it if you think someone else knows it.",
         )
         .with_field(field)
 }

@@ -32,8 +32,8 @@ struct ItemsRequest(Node);
 /// The queried node (§3.2, §4.2), or `None` for the entity itself.
 struct Node(Option<String>);
 
-/// The server answers for accounts. §8: senders that may not see the account's presence must not learn whether it
-/// exists. Whether it does or not, its info is `service-unavailable`, and it has no items.
+/// The disco handlers answer any sender, for hosts and accounts. A sender who may not see an account's presence must
+/// not learn whether it exists (§8), so disco#info gets `service-unavailable` and disco#items is empty either way.
 const SCOPE: Scope = Scope {
     host: true,
     account: Some(Relation::Stranger),
@@ -113,7 +113,7 @@ impl IqHandler for InfoHandler {
         {
             return Answer::Now(Ok(Some(info)));
         }
-        // The only remaining node is the virtual caps node of XEP-0115 §6.2.
+        // No feature provides this node, so it is valid only as the virtual caps node of XEP-0115 §6.2.
         Answer::Now(match node.0 {
             None => Ok(Some(info)),
             Some(node) if caps_node.as_ref() == Some(&node) => {
@@ -135,7 +135,7 @@ impl IqHandler for ItemsHandler {
         match node.of_account(&context) {
             Ok(None) => {}
             Ok(Some(node)) => return node.items(context),
-            // §8, rule 2.
+            // Strangers get an empty list, so that they cannot tell whether the account exists (§8, rule 2).
             Err(Condition::ServiceUnavailable) => {
                 return Answer::Now(Ok(Some(match node.0 {
                     None => items(&context),
@@ -197,7 +197,7 @@ impl IqRequest for ItemsRequest {
 // === impl Node ===
 
 impl Node {
-    /// COMPAT: clients send an empty node and mean none.
+    /// Reads the `node` attribute. COMPAT: some clients send an empty attribute when they mean no node.
     fn of(payload: &Element) -> Self {
         let node = payload.attribute("node").filter(|node| !node.is_empty());
         Self(node.map(str::to_owned))
@@ -239,7 +239,7 @@ impl Node {
         let node = node.and_then(|node| context.features.account_node(node));
         match relation {
             Relation::Own => Ok(node),
-            // XEP-0013 §2.3, whether or not the account exists.
+            // Other users may not query an owner-only node, whether or not the account exists (XEP-0013 §2.3).
             _ if node.is_some() => Err(Condition::Forbidden),
             Relation::Stranger => Err(Condition::ServiceUnavailable),
             Relation::Subscriber => Ok(None),

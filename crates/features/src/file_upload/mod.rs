@@ -22,7 +22,7 @@ use rookery_xml::Element;
 pub use self::service::{UploadContext, UploadService};
 use crate::FeatureContext;
 
-/// The namespace of the requests, which is also the feature.
+/// The XEP-0363 namespace, which is also the disco feature.
 const NAMESPACE: &str = "urn:xmpp:http:upload:0";
 
 /// The namespace of upload purposes ("Upload purpose").
@@ -45,7 +45,7 @@ const FEATURES: &[&str] = &[
 
 /// Issues upload slots.
 pub(crate) struct FileUpload {
-    /// `None` if uploads are disabled.
+    /// The file store; `None` if uploads are disabled.
     files: Option<Files>,
     store: Arc<dyn Store>,
 }
@@ -133,7 +133,7 @@ async fn slot(
     if known.map_err(|error| refusal(&error))?.is_none() {
         // An anonymous user gets a new JID at each login, so no quota would apply.
         let error = StanzaError::new(Condition::Forbidden);
-        return Err(error.with_text("only accounts can send files"));
+        return Err(error.with_text("only registered accounts can upload files"));
     }
     let slot = files.slot(account, url, wish).await;
     slot.map(|slot| Some(element(&slot))).map_err(refused)
@@ -155,18 +155,18 @@ fn refused(refusal: SlotError) -> StanzaError {
             let most = most.to_string();
             let largest = Element::new("max-file-size", NAMESPACE).with_text(&most);
             StanzaError::new(Condition::NotAcceptable)
-                .with_text(format!("a file has at most {most} bytes"))
+                .with_text(format!("a file may have at most {most} bytes"))
                 .with_application(Element::new("file-too-large", NAMESPACE).with_child(largest))
         }
         SlotError::Full => StanzaError::new(Condition::ResourceConstraint)
             .with_type(ErrorType::Wait)
-            .with_text("you have as many files here as you may"),
+            .with_text("your file storage quota is full"),
         SlotError::Until(time) => {
             let stamp = i64::try_from(time.saturating_mul(1000)).unwrap_or(i64::MAX);
             let retry = Element::new("retry", NAMESPACE);
             StanzaError::new(Condition::ResourceConstraint)
                 .with_type(ErrorType::Wait)
-                .with_text("you have sent as much as you may in a day")
+                .with_text("you have reached your daily upload limit")
                 .with_application(retry.with_attribute("stamp", date::format(stamp)))
         }
         SlotError::Unavailable => StanzaError::new(Condition::ResourceConstraint),
@@ -203,8 +203,10 @@ impl IqRequest for SlotIq {
             }
         };
         Ok(Self(SlotRequest {
-            name: name.ok_or_else(|| bad("the file has no name"))?.to_owned(),
-            size: size.ok_or_else(|| bad("the file has no size"))?,
+            name: name
+                .ok_or_else(|| bad("the upload request has no file name"))?
+                .to_owned(),
+            size: size.ok_or_else(|| bad("the upload request has no valid file size"))?,
             content_type,
             expires,
         }))

@@ -1,6 +1,7 @@
 //! The upload service at `upload.<host>`, listed in the host's disco#items (XEP-0363, "Discovering Support").
 //!
-//! go-sendxmpp looks only among the items. Every node answers for these domains itself.
+//! The separate domain exists because go-sendxmpp looks for an upload service only in disco#items. Every cluster node
+//! answers for these domains itself.
 
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -25,7 +26,7 @@ pub struct UploadService {
     context: Arc<OnceLock<Arc<UploadContext>>>,
 }
 
-/// The service's dependencies on a running node.
+/// The dependencies of the upload service, which are available once the node is running.
 pub struct UploadContext {
     /// The file store.
     pub files: Files,
@@ -33,9 +34,9 @@ pub struct UploadContext {
     pub store: Arc<dyn Store>,
     /// The hosts whose users may upload.
     pub hosts: Hosts,
-    /// The route for replies.
+    /// Passes the service's replies to the homes of the requesters.
     pub inlet: Arc<dyn ServiceInlet>,
-    /// Owns and bounds the requests in progress.
+    /// The task scope that runs the upload slot requests and limits their number.
     pub scope: TaskScope,
 }
 
@@ -53,7 +54,7 @@ impl UploadService {
     /// Starts answering requests.
     pub fn open(&self, context: UploadContext) {
         if self.context.set(Arc::new(context)).is_err() {
-            tracing::error!("the upload service was opened twice");
+            tracing::error!("bug: the upload service was opened twice; the second call is ignored");
         }
     }
 }
@@ -76,7 +77,7 @@ impl Service for UploadService {
         let overloaded = stanza.error_reply(&Condition::ResourceConstraint.into());
         let task = Arc::clone(context).reply(stanza, permit);
         if context.scope.spawn("upload request", task).is_err() {
-            // No task is left to wait for a busy home, so this error is sent only if the home has room.
+            // No task could be spawned, so nothing can wait for an overloaded home. The error reply is best effort.
             drop(context.inlet.pass(routed(overloaded, None)));
         }
         Ok(())

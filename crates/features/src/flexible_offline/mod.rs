@@ -1,7 +1,7 @@
 //! XEP-0013: Flexible Offline Message Retrieval.
 //!
 //! A client counts, lists, reads and removes offline messages instead of receiving them all at initial presence.
-//! They are stored in the account's log, and identified by row id.
+//! The messages are stored in the account's message log, and identified by their id in it.
 
 mod queue;
 mod request;
@@ -38,8 +38,8 @@ struct OfflineHandler(FlexibleOffline);
 /// Answers service discovery (§2.2, §2.3).
 struct OfflineNode;
 
-/// The first order of every request. While a session follows this topic, the account's offline messages are not
-/// delivered automatically (§2.2, §2.6).
+/// The action that every offline retrieval request performs first. While a session is subscribed to this topic, the
+/// account's offline messages are not delivered automatically (§2.2, §2.6).
 const SUSPEND_DELIVERY: Order = Order::Follow(ns::FLEXIBLE_OFFLINE);
 
 // === impl FlexibleOffline ===
@@ -124,7 +124,7 @@ fn answer(payload: Element) -> Answer {
     Answer::Ordered(ready(outcome).boxed())
 }
 
-/// The queue, as service discovery describes it (§2.2).
+/// Builds the disco#info reply that reports the number of offline messages (§2.2).
 fn info(messages: usize) -> Element {
     let number = Field::new("number_of_messages").with_value(messages.to_string());
     Element::new("query", ns::DISCO_INFO)
@@ -148,7 +148,7 @@ fn info(messages: usize) -> Element {
 
 impl IqHandler for OfflineHandler {
     type Request = OfflineRequest;
-    // §2.4 specifies the error for other senders.
+    // Accept any sender, so that other users get `forbidden`, as §2.4 requires.
     const SCOPE: Scope = Scope {
         host: false,
         account: Some(Relation::Stranger),

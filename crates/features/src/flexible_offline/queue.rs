@@ -1,4 +1,4 @@
-//! The offline messages of an account, in its log.
+//! Reads and removes the offline messages in an account's message log.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use rookery_storage::message_log::{LogReads as _, MessageLog, Row};
 use rookery_storage::records::refusal;
 use rookery_xml::Element;
 
-/// Messages per store read.
+/// Number of offline messages fetched per store read.
 const PAGE: usize = 100;
 
-/// The log of one account.
+/// Access to the offline messages in one account's message log.
 pub(super) struct OfflineQueue {
     pub(super) log: Arc<dyn MessageLog>,
     pub(super) account: BareJid,
@@ -47,7 +47,8 @@ impl OfflineQueue {
         removed.map_err(|error| refusal(&error))
     }
 
-    /// Builds the message for the requester, with its node (§2.4). Returns `None` if it cannot be parsed.
+    /// Builds the copy of a stored message for the requester, with its id in `<offline/>` (§2.4). Returns `None` if
+    /// the stored message cannot be parsed.
     fn message(&self, row: Row) -> Option<Stanza> {
         let id = row.id.to_string();
         let mut message = match Stanza::parse_again(row.payload) {

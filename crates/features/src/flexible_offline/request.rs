@@ -9,7 +9,7 @@ use rookery_xml::Element;
 /// Maximum number of messages in one request. Equals the default size of the offline queue.
 const MAX_ITEMS: usize = 1000;
 
-/// `<offline/>`.
+/// A XEP-0013 `<offline/>` request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OfflineRequest {
     /// Sends these messages (§2.4).
@@ -29,7 +29,7 @@ impl IqRequest for OfflineRequest {
     const NAMESPACE: &'static str = ns::FLEXIBLE_OFFLINE;
 
     fn parse(method: IqMethod, payload: &Element) -> Result<Self, StanzaError> {
-        // COMPAT: it is a get in §2.6; some clients send it as a set.
+        // COMPAT: §2.6 defines `<fetch/>` as an IQ get, but some clients send it as a set.
         if payload.child("fetch", ns::FLEXIBLE_OFFLINE).is_some() {
             return Ok(Self::Fetch);
         }
@@ -61,7 +61,7 @@ fn items(payload: &Element, action: &str) -> Result<BTreeSet<RowId>, StanzaError
     match ids.len() {
         0 => Err(Condition::BadRequest.into()),
         many if many > MAX_ITEMS => {
-            let text = format!("a request may name {MAX_ITEMS} messages");
+            let text = format!("a request may name at most {MAX_ITEMS} messages");
             Err(StanzaError::new(Condition::NotAcceptable).with_text(text))
         }
         _ => Ok(ids),

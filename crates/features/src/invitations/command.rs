@@ -33,7 +33,7 @@ impl AdHocCommand for InviteCommand {
             .partition(|it| now < it.expires);
         let config = self.0.settings.keep();
         if open.len() >= config.invitations.per_account {
-            let text = "you have as many open invitations as you may";
+            let text = "you have reached the limit of open invitations";
             return Answer::Now(Err(
                 StanzaError::new(Condition::ResourceConstraint).with_text(text)
             ));
@@ -76,7 +76,7 @@ fn token() -> Result<String, getrandom::Error> {
 
 /// Builds the result form with the link that the user shares.
 fn link(account: &BareJid, invitation: &Invitation, registers: bool) -> Form {
-    // RFC 5122 §2.7.2
+    // The localpart must be percent-encoded in an XMPP URI (RFC 5122 §2.7.2).
     let name = utf8_percent_encode(account.local().unwrap_or_default(), NON_ALPHANUMERIC);
     let (host, token) = (account.domain(), &invitation.token);
     let ibr = if registers { ";ibr=y" } else { "" };

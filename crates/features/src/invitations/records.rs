@@ -22,13 +22,13 @@ const INVITED_BY: &str = "invited_by";
 /// The search field for finding an invitation across all accounts of a host.
 const TOKEN: &str = "token";
 
-/// One invitation.
+/// An invitation that a user has created for a future contact (XEP-0401).
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Invitation {
     pub(super) token: String,
     /// Expiry time, in unix milliseconds.
     pub(super) expires: u64,
-    /// Whether an account was registered with it. If so, it is valid only for the subscription.
+    /// Whether an account was registered with this invitation. If so, it is valid only for the presence subscription.
     pub(super) has_registered: bool,
 }
 
@@ -38,7 +38,7 @@ pub(super) struct Invitations(pub(super) Vec<Invitation>);
 /// The inviter, to whom the account sends a subscription request at its first presence.
 pub(super) struct InvitedBy {
     pub(super) inviter: BareJid,
-    /// `<preauth/>`, as it is sent.
+    /// The `<preauth/>` element with the invitation token, to include in the subscription request.
     pub(super) token: Element,
 }
 
@@ -218,7 +218,7 @@ impl Invitee {
         }))
     }
 
-    /// Whether both hold the same invitation.
+    /// Whether two invitees presented the same invitation token.
     pub(crate) fn shares_with(&self, other: &Self) -> bool {
         self.invitation.token == other.invitation.token
     }

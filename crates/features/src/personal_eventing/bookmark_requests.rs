@@ -1,4 +1,4 @@
-//! XEP-0402 §5.3: the account's own requests for bookmarks that need a conversion.
+//! XEP-0402 §5.3: handles an account's bookmark requests that need conversion from or to the legacy XEP-0048 format.
 //!
 //! The `storage:bookmarks` node is a view of the XEP-0402 node. Bookmarks that are still in private storage alone,
 //! or in a `storage:bookmarks` node that an older version stored, are imported before the first request.
@@ -16,14 +16,14 @@ use super::{PepState, PersonalEventing, SideEffects, fresh, make};
 use crate::bookmarks::{self, LEGACY, NODE};
 use crate::private_storage;
 
-/// One request in progress.
+/// A bookmark request that is being answered, with the account state that it changes.
 struct BookmarkRequest {
     eventing: PersonalEventing,
     account: BareJid,
     session: Jid,
     now: u64,
     kept: PepState,
-    /// The orders of the changes so far.
+    /// The actions that the node changes have produced so far.
     outcome: Outcome,
 }
 
@@ -58,7 +58,7 @@ fn creates_shared_node(request: &Request) -> bool {
 // === impl PersonalEventing ===
 
 impl PersonalEventing {
-    /// Answers the account's own request about either node.
+    /// Answers the account's own request to the XEP-0402 or the legacy bookmarks node.
     pub(super) fn answer_bookmarks(&self, request: Request, context: &IqContext<'_>) -> Answer {
         let mut state = BookmarkRequest {
             eventing: self.clone(),
@@ -84,7 +84,8 @@ impl PersonalEventing {
 impl BookmarkRequest {
     async fn answer(&mut self, request: Request) -> Result<Option<Element>, StanzaError> {
         self.import().await?;
-        // The defaults of other nodes would keep one bookmark, and show it to contacts.
+        // Create the node with the bookmark settings first. The PEP defaults would keep only one bookmark, and show
+        // it to contacts.
         if self.kept.nodes.get(NODE).is_none() && creates_shared_node(&request) {
             self.store(self.load().await?, None).await?;
             if matches!(request, Request::Create(..)) {
@@ -96,7 +97,7 @@ impl BookmarkRequest {
                 let items = bookmarks::legacy_items(PUBSUB, self.load().await?);
                 Ok(Some(Element::new("pubsub", PUBSUB).with_child(items)))
             }
-            // The options are not applied: bookmarks stay private whatever they ask for.
+            // Publish options are ignored, because bookmarks must stay private whatever the client asks for.
             Request::Publish { node, item, .. } if *node == *LEGACY => {
                 let payloads = item.map(|(_, payloads)| payloads).unwrap_or_default();
                 let storage = payloads.into_iter().find(bookmarks::is_storage);
@@ -117,7 +118,7 @@ impl BookmarkRequest {
         }
     }
 
-    /// Moves legacy bookmarks to the XEP-0402 node. If a room has several, the one in that node wins.
+    /// Moves legacy bookmarks to the XEP-0402 node. If a room has several bookmarks, the XEP-0402 one wins.
     async fn import(&mut self) -> Result<(), StanzaError> {
         if self.kept.nodes.get(LEGACY).is_none() {
             if self.kept.nodes.get(NODE).is_some() {
@@ -140,7 +141,7 @@ impl BookmarkRequest {
         current.children().for_each(|it| storage.push(it.clone()));
         let delete = OwnerRequest::Delete(LEGACY.into(), None);
         let deletion = match self.decide(|service, asker| service.handle_owner(delete, asker))? {
-            // Clients would take the notification for the removal of all bookmarks.
+            // Send no deletion notification: clients would conclude that all bookmarks were removed.
             Work::Change(change) => Some(change.silently()),
             Work::Answer(_) | Work::Read(_) => None,
         };

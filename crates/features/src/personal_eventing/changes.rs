@@ -12,12 +12,12 @@ use crate::{
     avatar_conversion, bookmarks, caps, displayed, private_storage, vcard, vcard_avatar, vcard4,
 };
 
-/// Writes and orders that accompany a node change.
+/// Store writes and actions that accompany a change to a PEP node.
 #[derive(Debug, Default)]
 pub(crate) struct SideEffects {
-    /// Writes made in the same transaction.
+    /// Store writes made in the same transaction as the node change.
     pub(crate) writes: Vec<DataWrite>,
-    /// Orders carried out after the write, before any notification.
+    /// Actions that the home performs after the write, before any PEP notification is sent.
     pub(crate) orders: Vec<Order>,
     /// Whether no legacy copies need updating, because the change came through a legacy protocol.
     pub(crate) is_complete: bool,
@@ -26,7 +26,7 @@ pub(crate) struct SideEffects {
 /// An account's in-memory PEP state.
 #[derive(Debug)]
 pub(super) struct PepState {
-    /// The fence of the account's home.
+    /// The fencing token of the account's home, which store writes must carry.
     fence: Fence,
     pub(super) nodes: Nodes,
     pub(super) chats: ChatSettings,
@@ -107,7 +107,7 @@ pub(super) async fn make(
     }
     records.write(account.clone(), kept.fence, writes).await?;
     if changes_bookmarks && !kept.legacy_clients.is_empty() {
-        // The change is made, so a failed read only costs the notification.
+        // The change is already stored, so if this read fails, only the legacy notification is lost.
         let notification = legacy_notification(records, account).await.ok();
         after.extend(notification.map(|it| Order::SendToMany(it, kept.legacy_clients.clone())));
     }
@@ -155,7 +155,7 @@ async fn legacy_updates(
                 .writes
                 .push(vcard::renewed(newest, records, account).await?);
         }
-        // The copy in private storage would bring the bookmarks back.
+        // Also clear the legacy copy in private storage, or the deleted bookmarks would be imported again.
         bookmarks::NODE if change.empties() => {
             let storage = private_storage::bookmarks(records, account).await?;
             besides.writes.push(private_storage::without_rooms(storage));

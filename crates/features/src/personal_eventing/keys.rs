@@ -1,19 +1,19 @@
-//! Nodes with encryption keys. They have a reserve beyond the account's limits, because a device that cannot
-//! publish its keys receives no messages.
+//! PEP nodes that hold encryption keys. They may exceed the account's limits by a reserve, because a device that
+//! cannot publish its keys receives no messages.
 
 use super::PersonalEventing;
 
-/// The nodes of legacy OMEMO, of XEP-0384 and of XEP-0373 begin with one of these.
+/// Name prefixes of the PEP nodes that hold keys for legacy OMEMO, XEP-0384 and XEP-0373.
 const PREFIXES: [&str; 3] = [
     "eu.siacs.conversations.axolotl.",
     "urn:xmpp:omemo:",
     "urn:xmpp:openpgp:0:",
 ];
 
-/// Enough for about 40 OMEMO bundles of 100 prekeys.
+/// Storage for encryption keys beyond the account's quota. Enough for about 40 OMEMO bundles of 100 prekeys.
 const RESERVED_BYTES: u64 = 512 * 1024;
 
-/// Legacy OMEMO has one node for each device.
+/// Number of key nodes allowed beyond the account's node limit. Legacy OMEMO needs one node for each device.
 const RESERVED_NODES: usize = 64;
 
 // === impl PersonalEventing ===

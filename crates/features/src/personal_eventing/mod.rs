@@ -61,11 +61,11 @@ pub struct Config {
 pub struct PersonalEventing {
     records: AccountRecords,
     settings: Settings<crate::Config>,
-    /// Nodes that may be created beyond `max_nodes`.
+    /// Number of PEP nodes that may be created beyond `max_nodes`. Nonzero only for nodes with encryption keys.
     reserved_nodes: usize,
 }
 
-/// The nodes of an account.
+/// The PEP nodes of an account.
 #[derive(Debug, Default)]
 pub(crate) struct OwnNodes(Nodes);
 
@@ -119,7 +119,7 @@ impl AccountData for OwnNodes {
     }
 }
 
-/// The nodes of an account.
+/// Returns a copy of an account's PEP nodes.
 fn nodes(account: AccountView<'_>) -> Nodes {
     let nodes = account.kept.get::<OwnNodes>();
     nodes
@@ -170,7 +170,7 @@ impl PersonalEventing {
         }
     }
 
-    /// Runs `look` on the account's pubsub service.
+    /// Calls the closure with a view of the account's PEP service.
     pub(crate) fn look<T>(
         &self,
         account: AccountView<'_>,
@@ -200,7 +200,8 @@ impl PersonalEventing {
             Ok(Work::Read(reading)) => {
                 let records = self.records.clone();
                 let read = async move { reading.perform(&records).await };
-                // Ordered, so that the reply does not include the same client's later changes (RFC 6120 §10.1).
+                // Block the account during the read, so that the reply does not include the same client's later
+                // changes (RFC 6120 §10.1).
                 if context.is_own() {
                     Answer::Ordered(read.map(Outcome::from).boxed())
                 } else {
@@ -213,7 +214,7 @@ impl PersonalEventing {
         }
     }
 
-    /// Whether an account has a node.
+    /// Whether an account has the PEP node with this name.
     pub(crate) fn has(account: AccountView<'_>, node: &str) -> bool {
         nodes(account).get(node).is_some()
     }
@@ -224,8 +225,8 @@ impl PersonalEventing {
         self.look(context.account, |service| service.admits(node, &asker))
     }
 
-    /// Whether the sender may read a copy that another protocol keeps of a node's item. The copy of an item that
-    /// expires would outlive it, so only the account itself sees that one.
+    /// Whether the sender may read the legacy copy of a node's item, such as the vcard-temp copy of a vCard4. If the
+    /// node's items expire, only the owner may, because the copy would outlive them.
     pub(crate) fn admits_to_copy(&self, node: &str, context: &IqContext<'_>) -> bool {
         nodes(context.account).get(node).is_none_or(|it| {
             context.is_own() || (it.configuration.is_permanent() && self.admits(node, context))
@@ -242,7 +243,7 @@ impl PersonalEventing {
         self.make_soon(account, ready(Ok(changes)), besides)
     }
 
-    /// Like `make`, for changes that depend on a store read.
+    /// Applies PEP node changes that a future computes, for changes that depend on a store read.
     pub(crate) fn make_soon(
         &self,
         account: AccountView<'_>,
@@ -276,7 +277,7 @@ fn asker<'a>(context: &IqContext<'a>) -> Requester<'a> {
 /// Generates a random id.
 fn fresh() -> String {
     let mut bytes = [0; 12];
-    // Without entropy ids repeat, which affects only publishers that supply no item id.
+    // If no random bytes are available, ids repeat. That affects only publishers that supply no item id.
     getrandom::fill(&mut bytes).unwrap_or_default();
     data_encoding::HEXLOWER.encode(&bytes)
 }
@@ -287,7 +288,7 @@ impl Feature for PersonalEventing {
             name: "personal_eventing",
             source: "crates/features/src/personal_eventing",
             standards: STANDARDS,
-            // COMPAT: clients also ask the host whether accounts have nodes (XEP-0223 §6).
+            // COMPAT: some clients look for PEP support in the host's disco#info, not the account's (XEP-0223 §6).
             host_identities: PEP,
             host_features: &["http://jabber.org/protocol/pubsub#publish-options"],
             account_identities: PEP,

@@ -16,7 +16,8 @@ use crate::caps;
 
 /// Suffix of the disco features that request notifications for a node.
 const NOTIFY: &str = "+notify";
-/// Namespace of requests for last items between homes. Other senders also get only the items that they may read.
+/// Namespace of the probe payload with which one home asks another for its last published PEP items. Any entity may
+/// send it, but gets only the items that it may read.
 const ASK: &str = PERSONAL_EVENTING;
 
 /// Sends the last published items to sessions that come online and to newly approved subscribers.
@@ -42,8 +43,8 @@ impl Notifications {
 }
 
 impl SessionEvents for Notifications {
-    /// Sends a contact's client the last items of the nodes that it wants (§4.3.4). For a client of the account
-    /// itself, asks the homes of the contacts for theirs.
+    /// Sends a contact's client the last items of the PEP nodes that it wants (§4.3.4). If the client is the
+    /// account's own, asks the homes of the account's contacts for their last items instead.
     fn learned(
         &self,
         session: &Jid,
@@ -73,7 +74,7 @@ impl SessionEvents for Notifications {
         let ask = probe.child("last", ASK).ok()??;
         let from = probe.from.as_ref()?;
         if caps::knows_contact(account, from) {
-            // The client's presence arrived first and already triggers the items.
+            // The client's presence arrived before this probe, and already causes the last items to be sent.
             return Some(Vec::new());
         }
         Some(self.last_items(ask.children().map(Element::text), from, account))
@@ -128,8 +129,8 @@ impl StanzaFilter for NotifyFilter {
     }
 }
 
-/// Whether a notification comes through a presence subscription alone. One for an explicit subscription reaches all
-/// clients.
+/// Whether a PEP notification is due only to a presence subscription, and so is filtered by `+notify`. Notifications
+/// for an explicit pubsub subscription reach all clients.
 fn is_implicit(stanza: &Stanza) -> bool {
     stanza.kind == Kind::Message(MessageType::Headline) && stanza.has(IMPLICIT, PERSONAL_EVENTING)
 }

@@ -9,7 +9,7 @@ pub(super) const PEP: &[Identity] = &[Identity {
     name: "",
 }];
 
-/// The standards, many of which are payloads and need no code.
+/// The standards that PEP supports. Many only define payloads and need no server code.
 pub(super) const STANDARDS: &[Standard] = &[
     Standard {
         document: "XEP-0163",

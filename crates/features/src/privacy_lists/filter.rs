@@ -17,7 +17,7 @@ impl StanzaFilter for Filter {
     /// Bounces denied stanzas. Errors and IQ results cannot be bounced, so they are dropped.
     fn outbound(&self, stanza: &mut Stanza, account: AccountView<'_>) -> Verdict {
         let Some(to) = &stanza.to else {
-            return Verdict::Pass; // a broadcast, which shows_presence is asked about
+            return Verdict::Pass; // Presence broadcasts are filtered by `shows_presence`.
         };
         let traffic = match stanza.kind {
             Kind::Presence(PresenceType::Available | PresenceType::Unavailable) => {

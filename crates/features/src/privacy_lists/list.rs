@@ -9,7 +9,7 @@ use rookery_xml::Element;
 
 use super::NAMESPACE;
 
-/// Items in the order in which they are processed.
+/// A privacy list: its items, in the order in which they are matched.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct List {
     items: Vec<Item>,
@@ -27,7 +27,7 @@ struct Item {
 /// The addresses that an item matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ItemMatcher {
-    /// Everybody: the fall-through case.
+    /// Matches every address: the fall-through item of a list.
     Everybody,
     Jid(Jid),
     /// Contacts in this group of the roster.
@@ -36,7 +36,7 @@ enum ItemMatcher {
     Subscription(Subscription),
 }
 
-/// The action of an item.
+/// Whether a privacy list item allows or denies the stanzas that it matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Action {
     /// The stanza passes.
@@ -247,7 +247,7 @@ impl ItemMatcher {
         }
     }
 
-    /// The attributes `type` and `value`.
+    /// Returns the `type` and `value` attributes of the item; `None` for the fall-through item.
     fn attributes(&self) -> Option<(&'static str, &str)> {
         match self {
             Self::Everybody => None,

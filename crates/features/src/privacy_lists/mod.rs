@@ -32,7 +32,7 @@ use crate::ConfigError;
 use crate::blocking::{self, BlockList};
 use rookery_storage::records::AccountRecords;
 
-/// The namespace of the requests, which is also the feature.
+/// The XEP-0016 namespace, which is also the disco feature.
 const NAMESPACE: &str = "jabber:iq:privacy";
 
 /// `[features.privacy_lists]`: per-account rules for the stanzas that it sends and receives (XEP-0016). Enabled per
@@ -53,7 +53,7 @@ pub struct PrivacyLists {
     handler: Handler,
 }
 
-/// Shows and changes lists.
+/// Answers requests to read or change privacy lists.
 #[derive(Debug)]
 struct Handler {
     settings: Settings<crate::Config>,
@@ -220,7 +220,7 @@ fn applies_to_others(name: &str, rules: &Rules, context: &IqContext<'_>) -> bool
 
 /// Builds the presence updates that a change of the rules causes.
 ///
-/// Subscribers who can no longer see a session get unavailable presence (§2.11), and those who now can get its
+/// Subscribers who can no longer see a session get unavailable presence (§2.11), and those who can see it now get its
 /// presence. A session gets unavailable presence from newly hidden contacts (§2.10), and probes those that are
 /// visible again. `active_after` is the requester's active list after the change.
 fn presence_changes(
@@ -285,7 +285,7 @@ pub(crate) fn changed_push(name: String) -> Order {
     Order::PushToAll(Element::new("query", NAMESPACE).with_child(list))
 }
 
-/// Returns the name of the requester's default list once its block list is `blocked`.
+/// Returns the name of the default privacy list, which a change of the block list to `blocked` also changes.
 pub(crate) fn default_list(context: &IqContext<'_>, blocked: &BlockList) -> Option<String> {
     if !context.host.privacy_lists {
         return None;

@@ -18,7 +18,7 @@ use super::list::{Action, List, Traffic};
 use crate::blocking::{self, BlockList};
 use rookery_storage::records::StoredElement;
 
-/// Record kind. There is one record per list, and one that names the default list.
+/// The store's record kind for privacy lists. There is one record per list, and one that names the default list.
 const KIND: &str = "privacy";
 
 /// The name of the record that names the default list.
@@ -30,7 +30,7 @@ const LIST: &str = "list/";
 /// Name of the implicit default list of an account that has only a block list.
 const BLOCKED: &str = "blocked";
 
-/// The lists as stored: the default list excludes the block list's entries.
+/// An account's privacy lists as stored: the default list excludes the block list's entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lists {
     lists: BTreeMap<String, List>,

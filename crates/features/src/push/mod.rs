@@ -299,7 +299,7 @@ impl IqRequest for Disable {
     }
 }
 
-/// §5, §6: the address of the service is required.
+/// Parses the JID of the push service, which `<enable/>` and `<disable/>` must have (§5, §6).
 fn service(payload: &Element) -> Result<Jid, StanzaError> {
     let jid = payload.attribute("jid").ok_or(Condition::BadRequest)?;
     Jid::parse(jid).map_err(|_| Condition::JidMalformed.into())
@@ -308,7 +308,8 @@ fn service(payload: &Element) -> Result<Jid, StanzaError> {
 /// Checks that the options are a submitted `publish-options` form (§5).
 fn submitted(form: Form) -> Result<Element, StanzaError> {
     let is_submitted = form.form_type == FormType::Submit && form.kind() == Some(PUBLISH_OPTIONS);
-    let error = || StanzaError::new(Condition::BadRequest).with_text("no publish options");
+    let text = "the form is not a submitted publish-options form";
+    let error = || StanzaError::new(Condition::BadRequest).with_text(text);
     is_submitted.then(|| form.to_element()).ok_or_else(error)
 }
 
@@ -322,7 +323,7 @@ fn random_id() -> Result<String, getrandom::Error> {
 // === impl Notifier ===
 
 impl Notifier {
-    /// Publishes a notification to each device that is not online and for which `summarize` gives one (§7).
+    /// Sends a push notification to each offline device for which `summarize` returns a summary (§7).
     fn notify(
         &self,
         account: AccountView<'_>,
@@ -379,7 +380,7 @@ impl WaitingMessageHandler for Notifier {
         })
     }
 
-    /// Wakes the session's device, so that it joins its rooms again.
+    /// Sends a push notification to the device of an expired session, so that it reconnects and rejoins its rooms.
     fn expired(&self, session: &Jid, account: AccountView<'_>) -> Vec<Order> {
         self.notify(account, |device| {
             device.has_session(session).then(empty_summary)
@@ -429,7 +430,7 @@ impl WaitingMessageHandler for Notifier {
     }
 }
 
-/// Whether an error is about reaching the service, not about the registration (§7.1).
+/// Whether an error means that the push service is temporarily unreachable, not that the registration is bad (§7.1).
 ///
 /// These conditions usually have the type `cancel`, but a DNS outage, a restart or a disconnected component causes
 /// them too.

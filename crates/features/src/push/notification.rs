@@ -28,7 +28,7 @@ const MAX_FAILING_MS: u64 = 7 * 24 * 3_600_000;
 #[derive(Clone, Debug, Default)]
 pub(super) struct PendingNotifications {
     asked: VecDeque<(String, PushTarget)>,
-    /// Currently unreachable services, with the failure count and the time of the first failure.
+    /// The currently unreachable push services, each with its failure count and the time of its first failure.
     failing: BTreeMap<PushTarget, (u32, u64)>,
 }
 

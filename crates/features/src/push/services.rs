@@ -9,32 +9,32 @@ use rookery_storage::record::{Record, RecordError};
 use rookery_storage::{DataWrite, Datum, StoreError};
 use rookery_xml::{Element, Limits, StreamNamespaces};
 
-/// Record kind. There is one record per service, named by its address and node.
+/// The store's record kind for push services. There is one record per service, named by its address and node.
 const KIND: &str = "push";
 
 /// Identifies a push service by address and node, which are unique within an account (§5).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PushTarget {
-    /// The service.
+    /// The JID of the push service.
     pub(super) jid: Jid,
-    /// Its node; empty for none.
+    /// The pubsub node at the push service; empty if the client named none.
     pub(super) node: String,
 }
 
 /// The options form, if any, that the client wants sent with each notification.
 pub(super) type PublishOptions = Option<Element>;
 
-/// The services of one account.
+/// The push services that one account has enabled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PushServices {
     enabled: BTreeMap<PushTarget, Device>,
 }
 
-/// The client that enabled a service.
+/// The client device that enabled a push service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Device {
     pub(super) options: PublishOptions,
-    /// The resource of its session at that time; empty in records of older versions.
+    /// The resource of the session that enabled the service; empty in records that older versions wrote.
     pub(super) resource: String,
 }
 
@@ -143,7 +143,7 @@ impl Device {
         session.resource() == Some(&self.resource)
     }
 
-    /// Whether its session is available and has a connection, so that it needs no notification.
+    /// Whether the device's session is available and connected, so that it needs no push notification.
     pub(super) fn is_online(&self, account: AccountView<'_>) -> bool {
         let mut is_online = false;
         account.sessions.each(&mut |session| {

@@ -63,7 +63,7 @@ fn form() -> Form {
     };
     Form::new(FormType::Form)
         .with_title("Change your password")
-        .with_instructions("All other sessions end, and have to log in with the new one.")
+        .with_instructions("All other sessions will end and must log in with the new password.")
         .with_field(private(PASSWORD, "New password"))
-        .with_field(private(AGAIN, "The same again"))
+        .with_field(private(AGAIN, "Repeat the new password"))
 }

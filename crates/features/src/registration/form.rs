@@ -105,7 +105,7 @@ pub(super) fn empty() -> Element {
 
 /// Builds the form for a user who is already registered (§3.1).
 pub(super) fn registered(account: &BareJid) -> Element {
-    let instructions = "You have an account. Here you can give it another password.";
+    let instructions = "You are already registered. Use this form to change your password.";
     let name = account.local().unwrap_or_default();
     let form = form(instructions, Some(name));
     query(instructions)

@@ -19,17 +19,18 @@ use tokio::time::Instant;
 use super::newcomers::SignupHandler;
 use crate::invitations::{Invitee, NAMESPACE, PREAUTH};
 
-/// The stream feature (§3).
+/// The stream feature that advertises registration with an invitation token (§3).
 const STREAM_FEATURE: &str = "urn:xmpp:ibr-token:0";
 
-/// The longest that an unauthenticated connection can last: ten forms of three minutes each.
+/// How long a presented token stays usable. This is the longest that an unauthenticated connection can last: ten
+/// registration requests, three minutes apart.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// Accepts invitation tokens before login.
 #[derive(Clone, Debug)]
 pub(super) struct PreauthHandler(pub(super) SignupHandler);
 
-/// The connections that presented a valid token.
+/// The unauthenticated connections that presented a valid invitation token.
 #[derive(Debug)]
 pub(super) struct PreauthConnections {
     guests: Mutex<HashMap<SocketAddr, PreauthConnection>>,

@@ -35,10 +35,10 @@ use self::newcomers::SignupHandler;
 use crate::{ConfigError, FeatureContext};
 use rookery_storage::records::{AccountRecords, refusal};
 
-/// The namespace of the requests, which is also the feature.
+/// The XEP-0077 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "jabber:iq:register";
 
-/// The role names of RFC 2142, and names that users could mistake for the operator's.
+/// The default reserved usernames: the role names of RFC 2142, and names that users could mistake for the operator's.
 const RESERVED: [&str; 16] = [
     "abuse",
     "admin",
@@ -120,7 +120,7 @@ label! {
         Refused = "refused",
         /// The IP address exceeded its rate limit.
         Limited = "limited",
-        /// The store or the hashing failed.
+        /// The store or the password hashing failed.
         Failed = "failed",
     }
 }
@@ -153,7 +153,7 @@ impl Config {
         match names.find(|name| enforce_localpart(name).is_err()) {
             Some(name) => Err(ConfigError::new(
                 "registration.reserved_names",
-                format!("has \"{name}\", which no account could have: it is the part before the @"),
+                format!("contains \"{name}\", which is not a valid username (the part before the @)"),
             )),
             None => Ok(()),
         }

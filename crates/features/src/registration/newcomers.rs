@@ -20,7 +20,7 @@ use super::invited::PreauthConnections;
 use super::{Action, NAMESPACE, RequestOutcome, stanza_error};
 use crate::FeatureContext;
 
-/// The stream feature (§8).
+/// The stream feature that advertises in-band registration (§8).
 const STREAM_FEATURE: &str = "http://jabber.org/features/iq-register";
 
 /// Usernames that an IP address may try for each account that it may register.
@@ -61,7 +61,7 @@ impl SignupHandler {
     ) -> Self {
         let kept = settings.keep();
         let config = &kept.registration;
-        // The real limits are passed on each use, so that they follow reloads.
+        // The limit of 1 is a placeholder: the configured limits are set on each use, so that reloads apply.
         let limiter = || Mutex::new(AddressLimiter::new(1, config.window(), config.addresses));
         Self {
             inner: Arc::new(Inner {
@@ -107,7 +107,7 @@ impl BeforeLogin for SignupHandler {
                 return ready(Ok(Some(form::empty()))).boxed();
             }
             ("query", Ok(RegistrationRequest::Submit(submission))) => submission,
-            // §3.2: there is nothing to remove.
+            // An unauthenticated client has no account to remove (§3.2).
             ("query", Ok(RegistrationRequest::Remove)) => {
                 return ready(Err(Condition::UnexpectedRequest.into())).boxed();
             }
@@ -144,7 +144,7 @@ impl Inner {
         let invited = self.guests.take(peer, self.clock.now());
         if invited.is_none() && !host.registration {
             let error = StanzaError::new(Condition::NotAllowed);
-            let text = "accounts are made with an invitation only";
+            let text = "registration on this host requires an invitation";
             return Err((RequestOutcome::Refused, error.with_text(text)));
         }
         let made = self.make(submission, host, peer, invited.is_some()).await;
@@ -189,7 +189,7 @@ impl Inner {
             let error = StanzaError::new(Condition::NotAcceptable);
             return Err((
                 RequestOutcome::Refused,
-                error.with_text("this name cannot be taken"),
+                error.with_text("this username is reserved"),
             ));
         }
         self.may_try(peer)?;
@@ -215,7 +215,7 @@ impl Inner {
         self.admit(&self.tried, NAME_ATTEMPTS_PER_ACCOUNT, peer, TOO_MANY_NAMES)
     }
 
-    /// Counts an attempt against a limit of `times` per allowed account, and fails if the limit is exceeded.
+    /// Counts an attempt by the peer's IP address, and fails if it exceeds `times` × `accounts_per_address` attempts.
     fn admit(
         &self,
         limiter: &Mutex<AddressLimiter>,

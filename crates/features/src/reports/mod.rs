@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ConfigError, FeatureContext};
 
-/// The namespace of reports, which is also the feature.
+/// The XEP-0377 namespace, which is also the disco feature.
 pub(crate) const NAMESPACE: &str = "urn:xmpp:reporting:1";
 
 /// Namespace of the `<block/>` that wraps a forwarded report, as it wrapped the original.
@@ -113,7 +113,7 @@ impl Config {
         {
             Some(text) => Err(ConfigError::new(
                 "reports.forward_to",
-                format!("has \"{text}\", which is not an address like abuse@example.org"),
+                format!("has \"{text}\", which is not a JID like abuse@example.org"),
             )),
             None => Ok(()),
         }
@@ -241,7 +241,7 @@ fn report_in(message: &Stanza) -> Option<(Jid, Element)> {
 // === impl Config ===
 
 impl Config {
-    /// Builds one message for each operator address.
+    /// Builds the messages that forward a report, one for each configured operator address.
     fn messages(
         &self,
         reporter: &BareJid,

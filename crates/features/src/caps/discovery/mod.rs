@@ -1,7 +1,7 @@
 //! XEP-0115 §5.4: queries clients that announce an unknown hash, and verifies their replies.
 //!
-//! No stanza waits for a reply. Capabilities are kept per session while it is available. Verified, unambiguous ones
-//! are cached for all clients that announce the same hash.
+//! Stanza delivery never waits for a reply. Capabilities are kept per session while it is available. Verified,
+//! unambiguous ones are cached for all clients that announce the same hash.
 
 #[cfg(test)]
 mod tests;
@@ -21,7 +21,7 @@ use super::capabilities::{Capabilities, CapsBySession, SessionCaps};
 use super::contacts::ContactClients;
 use super::verification::{Info, VerificationError};
 
-/// The id of requests to the clients of contacts on other servers.
+/// The IQ id of disco#info requests to the clients of contacts on other servers.
 const CONTACT_REQUEST: &str = "caps";
 
 /// Discovers client capabilities.
@@ -92,7 +92,7 @@ impl Discovery {
         [keep].into_iter().chain(question).chain(learned).collect()
     }
 
-    /// Looks up what a remote contact's client announces, or asks it.
+    /// Handles a new announcement from a remote contact's client: uses the cached capabilities, or queries the client.
     fn contact_announced(
         &self,
         announcement: Announcement,
@@ -169,8 +169,8 @@ impl From<VerificationError> for Outcome {
 // === impl Discovery ===
 
 impl SessionEvents for Discovery {
-    /// Handles new announcements only. Presence without one does not withdraw the last (§8.4), and a repeated one
-    /// is already resolved or being queried.
+    /// Acts only on a changed caps announcement. Presence without one leaves the last in effect (§8.4), and the
+    /// capabilities of a repeated one are already known or being queried.
     fn presence(&self, event: PresenceEvent<'_>, account: AccountView<'_>) -> Vec<Order> {
         let sessions = account.kept.get::<CapsBySession>();
         let known = sessions.and_then(|sessions| sessions.get(event.session));
