@@ -19,19 +19,19 @@ use rookery_config::{self as config, Config};
 /// The dependencies of authentication and account administration.
 #[derive(Debug)]
 pub struct Accounts<'a> {
-    /// The configuration.
+    /// The server's configuration.
     pub config: &'a Config,
-    /// The hosts.
+    /// The XMPP domains that the server serves.
     pub hosts: &'a Hosts,
     /// The store, with the message log.
     pub stores: Stores,
     /// The runtime whose blocking threads hash passwords.
     pub runtime: &'a Handle,
-    /// Where metrics are registered.
+    /// The registry in which authentication and administration register their metrics.
     pub registry: &'a Registry,
     /// The server's secret.
     pub secret: [u8; 32],
-    /// The upload store.
+    /// The store of uploaded files, if uploads are enabled.
     pub files: Option<Files>,
 }
 
@@ -42,7 +42,7 @@ impl Accounts<'_> {
     pub fn authenticator(&self) -> Authenticator {
         let services = Services {
             store: self.stores.store(),
-            // Its tasks run on the runtime's blocking threads, which the authenticator bounds itself.
+            // Password hashing runs on the runtime's blocking threads, and the authenticator limits it itself.
             scope: TaskScope::new("auth", self.runtime.clone(), 1),
             clock: Clock::system(),
             registry: self.registry.clone(),
@@ -77,7 +77,7 @@ impl Accounts<'_> {
         }
     }
 
-    /// The lists that refer to accounts: those of rooms, and of pubsub and PEP nodes.
+    /// Names the stored lists that can refer to an account: those of rooms, and of pubsub and PEP nodes.
     fn lists(&self) -> AccountLists {
         let hosts = self.names();
         let rooms = service_names::rooms(self.config, &hosts);
@@ -98,7 +98,7 @@ impl Accounts<'_> {
     }
 }
 
-/// The hosts of a validated configuration.
+/// Builds the table of served hosts from a validated configuration.
 pub fn hosts(config: &Config) -> Hosts {
     Hosts::new(prepared(config).map(|(jid, host)| Host {
         contacts: contacts(&host.contact),

@@ -10,7 +10,7 @@ use rookery_tls::{CertificateStore, ascii};
 use crate::accounts;
 use crate::context::NodeContext;
 
-/// The names for the certificate, in ASCII. There are none if no host would present it.
+/// The domain names to order the ACME certificate for, in ASCII. Empty if every host has a configured certificate.
 pub(crate) fn names(config: &Config) -> Vec<String> {
     let hosts = accounts::prepared(config).filter(|(_, host)| host.tls.certificate.is_none());
     let hosts: Vec<String> = hosts.map(|(jid, _)| jid.domain().to_owned()).collect();
@@ -33,7 +33,7 @@ pub fn warning(config: &Config) -> Option<&'static str> {
     )
 }
 
-/// Builds the renewal task.
+/// Builds the task that orders and renews the ACME certificate.
 pub(crate) fn renewal(context: &NodeContext, certificates: &Arc<CertificateStore>) -> Renewal {
     Renewal::new(
         context.config.acme.clone(),

@@ -2,11 +2,11 @@
 
 use rookery_telemetry::Registry;
 
-/// The version.
+/// The version of Rookery.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The revision of the source, or `unknown`.
 pub const REVISION: &str = env!("BUILD_REVISION");
-/// The compiler.
+/// The version of the Rust compiler that built this binary.
 pub const COMPILER: &str = env!("BUILD_RUSTC_VERSION");
 
 /// The line that `rookery version` prints.

@@ -16,7 +16,7 @@ use crate::error::StartError;
 use crate::{acme, federation};
 use rookery_config::Config;
 
-/// Loads the certificates of all hosts. A host for which none is configured gets one for development.
+/// Loads the certificates of all hosts. A host without a configured certificate gets a development certificate.
 pub(crate) fn load(
     config: &Config,
     directory: &DataDirectory,
@@ -50,7 +50,8 @@ pub(crate) fn change(
     }
 }
 
-/// The files with the certificates of all hosts.
+/// Returns the TLS settings of the server and of each host. Fills in a development or ACME certificate where none is
+/// configured.
 fn files(
     config: &Config,
     directory: &DataDirectory,

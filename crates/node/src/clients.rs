@@ -98,7 +98,7 @@ fn limits(config: &Config) -> Limits {
     limits
 }
 
-/// How many connections the open-file limit allows. An unknown limit counts as none.
+/// How many connections the open-file limit allows. If the limit cannot be read, it is treated as unlimited.
 fn files_for_connections() -> usize {
     let files = rlimit::Resource::NOFILE.get_soft().unwrap_or(u64::MAX);
     let possible = files - RESERVED_FILES.min(files / 2);

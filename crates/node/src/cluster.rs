@@ -31,17 +31,17 @@ use crate::stores::Stores;
 /// table stops advancing.
 const EVENT_QUEUE_CAPACITY: usize = 4096;
 
-/// Timeout for announcing that this node stops. Otherwise the others detect it themselves.
+/// Timeout for announcing that this node stops. Without the announcement, the other nodes detect the stop themselves.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long a node that a quorum has registered may be unable to serve before it exits. Longer than DNS caches are
-/// stale, since nodes of the previous release find each other by DNS only.
+/// How long a node may be unable to serve after a quorum has registered it, before it exits. Must outlast stale DNS
+/// caches, since nodes of the previous release find each other by DNS only.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// This node's cluster membership.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
-    /// The node as a member.
+    /// This node's Raft member.
     pub(crate) node: Arc<Node>,
     /// The placement of homes and sessions across the nodes.
     view: Arc<ClusterView>,
@@ -51,8 +51,8 @@ pub(crate) struct Cluster {
 /// Applied Raft entries that concern this node, in log order.
 pub(crate) type Events = mpsc::Receiver<AppliedEntry>;
 
-/// Starts the node. Events from replaying its Raft log are discarded: they concern earlier runs, and this one has
-/// no sessions yet.
+/// Starts the cluster node. Events from replaying its Raft log are discarded: they concern earlier processes of this
+/// node, and this process has no sessions yet.
 async fn start(
     settings: Settings,
     listener: TcpListener,
@@ -72,8 +72,8 @@ async fn start(
 // === impl Cluster ===
 
 impl Cluster {
-    /// Joins the configured cluster, if any. Returns once this run is registered. Other nodes assign it no work
-    /// before [`serve`](Self::serve).
+    /// Joins the configured cluster, if any. Returns once the cluster has registered this process. Other nodes assign
+    /// it no work before [`serve`](Self::serve).
     pub(crate) async fn join(
         context: &NodeContext,
         stores: &Stores,
@@ -103,7 +103,7 @@ impl Cluster {
         let (answer, joined) = oneshot::channel();
         let (config, registry) = (context.config.clone(), context.registry.clone());
         let mut settings = settings(context, claims, tls)?;
-        // The node's tasks stay on the runtime that starts it.
+        // The cluster node's tasks stay on the runtime that starts it, so start it in the cluster's task scope.
         let join = async move {
             let bound = bind(listen).await;
             let node = match bound.map_err(|error| StartError::address(&config, listen, &error)) {
@@ -137,7 +137,7 @@ impl Cluster {
         Ok(Some((cluster, events)))
     }
 
-    /// The other nodes, as the homes of this one see them.
+    /// The interface through which this node's homes reach the other nodes.
     pub(crate) fn nodes(&self) -> Arc<dyn Nodes> {
         self.view.clone()
     }
@@ -173,7 +173,7 @@ impl Cluster {
         Ok(Arc::new(homes))
     }
 
-    /// The other nodes, as the sessions of this one see them.
+    /// The interface through which this node moves sessions to and from the other nodes.
     pub(crate) fn peer_sessions(&self) -> PeerSessions {
         PeerSessions::new(Arc::clone(&self.view))
     }
@@ -215,7 +215,7 @@ impl Cluster {
         Ok(Some(handover))
     }
 
-    /// Announces the end of this run, and leaves the cluster.
+    /// Announces to the other nodes that this process stops, and leaves the cluster.
     pub(crate) async fn leave(&self) {
         // During the drain another node may have left, or have made this one the leader.
         if self.node.is_led() {

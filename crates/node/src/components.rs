@@ -1,4 +1,4 @@
-//! The components of the configuration, with their secrets.
+//! Loads the configured external components (XEP-0114) and their secrets.
 
 use std::collections::BTreeMap;
 

@@ -65,7 +65,7 @@ pub(crate) struct NodeContext {
     /// The services that own domains other than the hosts.
     pub(crate) services: Services,
     pub(crate) directory: DataDirectory,
-    /// Held as long as the server runs.
+    /// The lock on the data directory, held as long as the server runs.
     _lock: StoreLock,
     pub(crate) health: Health,
     pub(crate) scopes: Scopes,
@@ -168,7 +168,7 @@ impl NodeContext {
         Ok(store)
     }
 
-    /// The store, with the message log.
+    /// Opens the store and its message log, and migrates messages of earlier versions.
     pub(crate) async fn stores(&self) -> Result<Stores, StartError> {
         let config = &self.config.store;
         self.health.wait().begin("the store to open");
@@ -178,7 +178,7 @@ impl NodeContext {
         Ok(stores)
     }
 
-    /// Starts the arbiters, and the heartbeats of the arbiters and the control runtime.
+    /// Starts the worker threads, and the heartbeats of the worker threads and the control runtime.
     pub(crate) fn threads(&self) -> Result<Arbiters, StartError> {
         let heartbeats = self.health.heartbeats();
         threads::beat_control(
@@ -224,7 +224,7 @@ impl NodeContext {
         features(&settings, &parts)
     }
 
-    /// Starts the task that removes expired messages from the log.
+    /// Starts the task that removes expired messages from the message log.
     fn retain(&self, log: Arc<dyn MessageLog>) -> Result<(), StartError> {
         let hosts = Settings::new(accounts::archives(&self.config));
         let changed = hosts.clone();
@@ -285,7 +285,7 @@ impl NodeContext {
         stores: &Stores,
         files: Option<Files>,
     ) -> Result<Accounts<'_>, StartError> {
-        // The nodes of a cluster have one secret by now.
+        // Joining has replaced the local secret with the cluster's, so all nodes use the same one here.
         let secret = self.directory.secret()?;
         Tracer::of(&self.registry).hash_with(secret);
         Ok(Accounts {

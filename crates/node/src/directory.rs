@@ -11,7 +11,7 @@ use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};
 
 use crate::error::StartError;
 
-/// The data directory.
+/// The server's data directory (`data_dir`), which knows the paths of the files in it.
 #[derive(Clone, Debug)]
 pub struct DataDirectory {
     path: PathBuf,
@@ -20,7 +20,7 @@ pub struct DataDirectory {
 /// The directory of the message log.
 const MESSAGES: &str = "messages";
 
-/// Bytes of the secret.
+/// Length of the server's secret, in bytes.
 const SECRET: usize = 32;
 
 // === impl DataDirectory ===
@@ -29,7 +29,7 @@ impl DataDirectory {
     /// Creates the directory if it is missing, accessible only to this user.
     ///
     /// # Errors
-    /// When it can neither be made nor used.
+    /// When the directory cannot be created or read.
     pub fn prepare(path: &Path) -> Result<Self, StartError> {
         let failed = |source| StartError::Directory {
             path: path.to_owned(),
@@ -76,7 +76,7 @@ impl DataDirectory {
         gone_on.map_err(|error| StartError::Directory {
             path: path.to_owned(),
             source: io::Error::other(format!(
-                "it belongs to user {}, and switching to that user failed: {error}",
+                "the directory belongs to user {}, and switching to that user failed: {error}",
                 owned.uid()
             )),
         })
@@ -90,7 +90,7 @@ impl DataDirectory {
     /// Locks the directory against other servers. Two servers sharing it would have the same node identity.
     ///
     /// # Errors
-    /// When another server has it.
+    /// When another server holds the lock.
     pub(crate) fn lock(&self) -> Result<StoreLock, StartError> {
         let path = self.path.join("node");
         StoreLock::take(&path).map_err(|error| match error {
@@ -107,10 +107,10 @@ impl DataDirectory {
         self.path.join("rookery.sqlite")
     }
 
-    /// The directory of the message log, made if it is not there.
+    /// The directory of the message log, which is created if it is missing.
     ///
     /// # Errors
-    /// When it cannot be made.
+    /// When the directory cannot be created.
     pub fn messages(&self) -> Result<PathBuf, StartError> {
         let path = self.path.join(MESSAGES);
         let made = DirBuilder::new().recursive(true).mode(0o700).create(&path);
@@ -152,15 +152,15 @@ impl DataDirectory {
         self.path.join("tls")
     }
 
-    /// The accounts that a development server made for itself.
+    /// The file with the JIDs and passwords of the development accounts.
     pub(crate) fn development_accounts(&self) -> PathBuf {
         self.path.join("development-accounts.txt")
     }
 
-    /// The server's secret, made at the first start.
+    /// Reads the server's secret, or generates it at the first start.
     ///
     /// # Errors
-    /// When its file cannot be used, or holds something else.
+    /// When the secret file cannot be read or written, or has the wrong length.
     pub fn secret(&self) -> Result<[u8; SECRET], StartError> {
         let path = self.path.join("secret");
         match fs::read(&path) {
@@ -178,7 +178,7 @@ impl DataDirectory {
     /// Replaces the server's secret with the cluster's.
     ///
     /// # Errors
-    /// When its file cannot be used.
+    /// When the secret file cannot be read or written.
     pub fn adopt(&self, secret: &[u8; SECRET]) -> Result<(), StartError> {
         if self.secret()? == *secret {
             return Ok(());

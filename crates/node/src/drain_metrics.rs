@@ -1,4 +1,4 @@
-//! Drain metrics.
+//! Metrics of a drain, which moves a node's sessions to other nodes.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ label! {
     pub(crate) enum Phase("phase") {
         /// At the start of the drain, including sessions that were still binding.
         Initial = "initial",
-        /// Now.
+        /// Sessions that are still on the node now.
         Remaining = "remaining",
     }
 }
@@ -20,7 +20,7 @@ label! {
     pub(crate) enum SessionOutcome("outcome") {
         /// Moved to another node, where its client can resume it.
         Moved = "moved",
-        /// It has ended, and its client was told to log in again.
+        /// The session was closed, and its client must log in again.
         Closed = "closed",
         /// Saved until this node restarts, since no other node serves.
         Kept = "kept",

@@ -21,7 +21,7 @@ use rookery_config::Config;
 /// Why a node failed to start or to stop cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The log cannot be written as configured.
+    /// Logging cannot be set up as configured.
     #[error(transparent)]
     Log(#[from] LogError),
     /// Traces cannot be sent as configured.
@@ -45,7 +45,7 @@ pub enum StartError {
     /// The node cannot take part in its cluster.
     #[error("cluster: {0}")]
     Cluster(#[from] ClusterError),
-    /// Messages that an earlier version kept cannot be moved into the message log.
+    /// Messages stored by an earlier version cannot be migrated into the message log.
     #[error("messages of an earlier version cannot be moved into the message log: {0}")]
     KeptMessages(#[from] StoreError),
     /// A federation block list cannot be loaded, or the DNS resolver cannot be set up.
@@ -54,9 +54,9 @@ pub enum StartError {
     /// An address cannot be listened on.
     #[error("{key}: {address} {what}")]
     Address {
-        /// The key that names it.
+        /// The configuration key that contains the address.
         key: &'static str,
-        /// The address.
+        /// The address that could not be bound.
         address: SocketAddr,
         /// The problem and its remedy.
         what: String,
@@ -64,7 +64,7 @@ pub enum StartError {
     /// A directory cannot be used.
     #[error("data_dir: {} cannot be made or used: {source}; choose a directory that this user can write", path.display())]
     Directory {
-        /// The directory.
+        /// The path of the unusable directory.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
@@ -75,22 +75,22 @@ pub enum StartError {
     /// A file in the data directory cannot be used.
     #[error("{} cannot be read or written: {source}; check its owner and permissions", path.display())]
     File {
-        /// The file.
+        /// The path of the unusable file.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
     /// The server's secret file is damaged.
-    #[error("{} is damaged; restore it, or remove it to have a new one made", .0.display())]
+    #[error("{} is damaged; restore it, or remove it so that the server generates a new secret", .0.display())]
     Secret(PathBuf),
     /// The secret of a component cannot be read.
     #[error("component.{index}.secret_file: {} {what}", path.display())]
     ComponentSecret {
-        /// Which component, counted from 0.
+        /// The index of the `[[component]]` table, counted from 0.
         index: usize,
-        /// The file.
+        /// The path of the secret file.
         path: PathBuf,
-        /// The problem.
+        /// What is wrong with the secret file.
         what: String,
     },
     /// No random bytes are available.
@@ -99,13 +99,13 @@ pub enum StartError {
     /// Two features conflict.
     #[error(transparent)]
     Features(#[from] RegistryError),
-    /// The administration socket cannot be made.
+    /// The administration socket cannot be created.
     #[error(transparent)]
     Admin(#[from] SocketError),
-    /// The administration socket cannot be used.
+    /// The operations listener cannot serve the administration socket.
     #[error(transparent)]
     Operators(#[from] OpsError),
-    /// An account for development cannot be made.
+    /// A development account cannot be created.
     #[error("cannot create a development account: {0}")]
     Account(#[from] AccountError),
     /// A task cannot be started.
@@ -115,7 +115,7 @@ pub enum StartError {
     #[error("threads cannot be started: {0}; check the resource limits of this user")]
     Threads(io::Error),
     /// Signals cannot be received.
-    #[error("signals cannot be received: {0}")]
+    #[error("cannot install the signal handlers: {0}")]
     Signals(io::Error),
     /// The development server's instructions cannot be printed.
     #[error("cannot write the output: {0}")]
@@ -139,7 +139,7 @@ pub enum StartError {
         .0.as_ref().map(|wait| format!(", {wait}")).unwrap_or_default()
     )]
     SlowEnd(Option<Wait>),
-    /// A second signal came.
+    /// A second shutdown signal interrupted the graceful shutdown.
     #[error("stopped at once by a second signal; no acknowledged data is lost")]
     ForcedEnd,
 }
@@ -154,7 +154,7 @@ fn holder(process: Option<u32>) -> String {
 // === impl StartError ===
 
 impl StartError {
-    /// Whether the configuration has to be changed.
+    /// Whether the operator has to change the configuration to fix this error.
     pub fn is_configuration(&self) -> bool {
         matches!(
             self,

@@ -63,7 +63,7 @@ pub(crate) fn listen(context: &NodeContext) -> Result<(), StartError> {
 /// Test-loads the files named in `[federation]`.
 ///
 /// # Errors
-/// The first one that cannot be used.
+/// The first file that cannot be loaded.
 pub fn check_files(config: &Config) -> Result<(), StartError> {
     let federation = &config.federation;
     if !federation.is_on() {
@@ -85,8 +85,8 @@ pub(crate) fn service_domains(config: &Config) -> Vec<String> {
     domains
 }
 
-/// Tests both directions between `host` and the server of `domain`, and reports each step. The default is the first
-/// host.
+/// Tests federation in both directions between `host` and the server of `domain`, and reports each step. `host`
+/// defaults to the first configured host.
 ///
 /// # Errors
 /// When the local configuration prevents the test.

@@ -34,10 +34,10 @@ pub fn open(
     open_with_secret(config, directory, &directory.secret()?, registry)
 }
 
-/// As [`open`], for a server that has this secret.
+/// Like [`open`], but signs upload URLs with `secret` instead of the data directory's secret.
 ///
 /// # Errors
-/// When files cannot be kept as configured.
+/// When the upload store cannot be opened.
 pub fn open_with_secret(
     config: &Config,
     directory: &DataDirectory,
@@ -57,8 +57,8 @@ pub fn open_with_secret(
     Ok(Some(Files::open(uploads, parts)?))
 }
 
-/// Logs why uploads will not work although they are enabled, and returns the number of warnings. None of this stops
-/// chat.
+/// Logs why uploads will not work although they are enabled, and returns the number of warnings. The server starts
+/// despite them.
 pub fn check(config: &Config) -> usize {
     let Some(problem) = problem(config) else {
         return 0;
@@ -139,7 +139,7 @@ fn url(config: &Config, host: &str) -> Option<String> {
         .map(|address: &SocketAddr| format!("http://{address}"))
 }
 
-/// Whether only this machine reaches the server.
+/// Whether all client listeners are bound to loopback addresses.
 pub(crate) fn is_local(config: &Config) -> bool {
     let listener = &config.listener;
     let mut clients = listener.c2s.address.iter().chain(&listener.c2s_tls.address);

@@ -14,12 +14,13 @@ use tokio::time::Instant;
 use crate::error::StartError;
 use crate::stores::Stores;
 
-/// How often the gates are checked.
+/// How often the readiness gates are checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the store may fail before its gate closes. During a short outage, logins are told to retry.
+/// How long the store may fail before the node reports not ready. During a shorter outage, logins get a temporary
+/// error.
 const STORE_GRACE: Duration = Duration::from_secs(30);
 
-/// How long the cluster may be leaderless before its gate closes. An election takes less.
+/// How long the cluster may be leaderless before the node reports not ready. A normal election takes less time.
 const LEADERLESS_GRACE: Duration = Duration::from_secs(10);
 
 /// Tracks how long a dependency has been failing.
@@ -44,7 +45,7 @@ pub(crate) fn watch_start(
     Ok(scope.spawn("start gates", watch)?)
 }
 
-/// Starts the watch.
+/// Starts the task that keeps the store, cluster and certificate readiness gates up to date.
 pub(crate) fn watch(
     stores: Stores,
     cluster: Option<Arc<Node>>,

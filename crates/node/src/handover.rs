@@ -20,7 +20,8 @@ use crate::drain_metrics::DrainMetrics;
 use crate::quiet::until_quiet;
 use crate::settings::RunningSettings;
 
-/// Timeout for recording the drain in the Raft log. The others find out anyway.
+/// Timeout for recording the drain in the Raft log. Shutdown continues without it, and the other nodes detect the stop
+/// themselves.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How often a draining node checks for sessions that were still binding when the drain began.
@@ -72,7 +73,7 @@ impl Handover {
         rebalancing.await;
     }
 
-    #[expect(clippy::infinite_loop, reason = "its scope ends it")]
+    #[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
     async fn run(self) {
         loop {
             self.peer_sessions.until_draining(true).await;
@@ -95,8 +96,8 @@ impl Handover {
         }
     }
 
-    /// Announces the drain and moves the sessions, at shutdown. Returns false if no other node can take them: then
-    /// this node keeps the rest.
+    /// At shutdown, announces the drain and moves the sessions. Returns false if no other node can take them, in which
+    /// case the remaining sessions stay on this node.
     pub(crate) async fn leave(&self) -> bool {
         self.health
             .wait()
@@ -119,7 +120,7 @@ impl Handover {
         are_elsewhere
     }
 
-    /// Moves the resumable sessions, and closes the rest.
+    /// Moves the resumable sessions to other nodes, and closes the remaining sessions.
     async fn carry_out(&self) {
         let _turn = self.turn.lock().await;
         self.give().await;
@@ -140,7 +141,7 @@ impl Handover {
             .begin("the sessions to move to other nodes");
         let local_sessions = self.listening.local_sessions();
         let sessions = self.router.sessions().await;
-        // The other half is for the remaining shutdown steps.
+        // Moving sessions gets half of the shutdown timeout; the later shutdown steps need the other half.
         let within = Duration::from_secs(self.settings.get().shutdown.timeout_seconds) / 2;
         self.drained.begin(sessions, within, &self.clock);
         let moved = || self.drained.moved();

@@ -120,7 +120,8 @@ async fn live(loaded: Loaded, control: Handle) -> Result<(), StartError> {
                 }
                 Signal::End => break,
             },
-            // Other nodes own its state now. Exit as in a crash, and let the supervisor restart the process.
+            // Other nodes have taken over this node's sessions and homes. Exit as in a crash, and let the supervisor
+            // restart the process.
             () = node.given_up() => return Err(StartError::GivenUp),
             // Shut down gracefully, so that the sessions can resume in the new cluster.
             () = node.cluster_over() => {
@@ -231,7 +232,7 @@ impl Scratch {
 impl Drop for Scratch {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.0) {
-            tracing::debug!(%error, "a temporary directory is left behind");
+            tracing::debug!(%error, "cannot remove the temporary directory of the metrics listing");
         }
     }
 }

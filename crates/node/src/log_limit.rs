@@ -1,4 +1,4 @@
-//! Drives the log's rate limit and exports its metric.
+//! Resets the rate limit of log lines every minute, and counts the suppressed lines in a metric.
 
 use std::time::Duration;
 

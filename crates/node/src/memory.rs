@@ -34,7 +34,7 @@ struct MemoryLimit {
     is_short: bool,
 }
 
-/// Starts the watch.
+/// Starts the task that compares memory use with the limit every second.
 pub(crate) fn watch(
     settings: RunningSettings,
     clients: Listening,
@@ -108,7 +108,8 @@ fn log_change(short: bool, resident: u64, limit: u64) {
 // === impl MemoryLimit ===
 
 impl MemoryLimit {
-    /// Returns the new state if it has changed. A shortage lasts until use falls to 90 % of the limit.
+    /// Returns whether the memory limit is exceeded, if that has changed since the last call. Once exceeded, the limit
+    /// stays exceeded until use falls to 90 % of it.
     fn changed(&mut self, resident: u64) -> Option<bool> {
         let bound = if self.is_short {
             self.limit / 10 * 9
@@ -148,7 +149,7 @@ fn group(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
     if !is_second_version && !controllers.split(',').any(|it| it == "memory") {
         return None;
     }
-    // proc_pid_mountinfo(5): the root and the place of a mount are its fourth and fifth field; type, source and options
+    // proc_pid_mountinfo(5): a mount's root and mount point are its fourth and fifth fields; type, source and options
     // follow after a dash.
     mounts.lines().find_map(|mount| {
         let (place, kind) = mount.split_once(" - ")?;
@@ -160,7 +161,7 @@ fn group(line: &str, mounts: &str) -> Option<(PathBuf, PathBuf)> {
             "cgroup" => !is_second_version && kind.nth(1)?.split(',').any(|it| it == "memory"),
             _ => false,
         };
-        // A container may see its own group as the top, under the name that it has outside.
+        // In a container, the mount's root may be the process's own cgroup, named as on the host. Strip that prefix.
         let group = Path::new(group);
         let group = group.strip_prefix(top).unwrap_or(group);
         let relative = |path: &Path| path.strip_prefix("/").unwrap_or(path).to_owned();

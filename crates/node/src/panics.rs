@@ -4,7 +4,7 @@ use std::panic::{self, PanicHookInfo};
 
 use rookery_telemetry::{Counter, Registry};
 
-/// Registers the metric.
+/// Registers the counter of panics.
 pub(crate) fn describe(registry: &Registry) -> Counter {
     registry.counter("panics_total", "Panics in the process. Each one is a bug.")
 }

@@ -7,7 +7,7 @@ use rookery_telemetry::Registry;
 use crate::{accounts, service_names};
 use rookery_config::Config;
 
-/// Creates the service, not yet open.
+/// Creates the pubsub service, which handles stanzas only after it is opened.
 pub(crate) fn prepare(config: &Config, clock: &Clock, registry: &Registry) -> Pubsub {
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());
     let hosts: Vec<String> = hosts.collect();

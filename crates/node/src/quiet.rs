@@ -1,4 +1,4 @@
-//! Waits for in-flight work to settle.
+//! Waits for in-flight work to finish.
 
 use std::time::Duration;
 

@@ -14,7 +14,7 @@ use crate::error::StartError;
 use crate::{accounts, files, service_names};
 use rookery_config::Config;
 
-/// Creates the service, not yet open, with a domain for each host whose clients can reach it.
+/// Creates the file transfer proxy service, not yet open, with a domain for each host whose clients can reach it.
 pub(crate) fn prepare(config: &Config, control: &Handle, registry: &Registry) -> RelayService {
     let relay = Relay::new(config.listener.relay.clone(), control.clone(), registry);
     let hosts = accounts::prepared(config).map(|(jid, _)| jid.domain().to_owned());

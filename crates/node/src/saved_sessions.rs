@@ -1,4 +1,4 @@
-//! The file in which a node that stops keeps its resumable sessions (XEP-0198 §5). It is used once.
+//! The file in which a stopping node saves its resumable sessions (XEP-0198 §5). The next start reads and removes it.
 
 use std::fs::{self, File};
 use std::io;
@@ -11,8 +11,8 @@ use crate::context::NodeContext;
 use crate::directory::{DataDirectory, write_private};
 use crate::error::StartError;
 
-/// Restores the saved sessions before any client is let in. The file stays until then, so a start that fails loses
-/// nothing.
+/// Restores the saved sessions before any client is accepted. The file is removed only afterwards, so a start that
+/// fails earlier loses no session.
 pub(crate) async fn restore(
     sessions: &SavedSessions,
     expected: impl Send + 'static,
@@ -40,7 +40,7 @@ fn read(directory: &DataDirectory) -> Result<Bytes, StartError> {
     }
 }
 
-/// Removes the file, which is stale as soon as a client connects.
+/// Removes the file of saved sessions, which is stale as soon as a client connects.
 fn remove(directory: &DataDirectory) -> Result<(), StartError> {
     let path = directory.saved_sessions();
     let remove = |path: &Path| -> io::Result<()> {

@@ -1,22 +1,22 @@
-//! The task scopes of a node, and their limits.
+//! The task scopes of a node: bounded groups of background tasks that are stopped together.
 
 use rookery_lifecycle::TaskScope;
 use tokio::runtime::Handle;
 
-/// Tasks of the node itself: heartbeat, gates, certificates, HTTP.
+/// Limit of the node's own tasks: heartbeat, readiness gates, certificates, HTTP.
 const OWN_TASKS: usize = 32;
-/// One for each address that clients connect to.
+/// Limit of listener tasks; each address that clients connect to needs one.
 const LISTENERS: usize = 256;
-/// Server-to-server connections and dialback verifications.
+/// Limit of tasks for server-to-server connections and dialback verifications.
 const SERVER_TASKS: usize = 65_536;
-/// Tasks that wait for the store or a feature on behalf of accounts.
+/// Limit of tasks that wait for the store or a feature on behalf of accounts.
 const ACCOUNT_TASKS: usize = 65_536;
-/// Concurrent administration operations.
+/// Limit of concurrent administration operations.
 const ADMINISTRATORS: usize = 16;
-/// Cluster tasks: the listener, voter management, proposals, and two for each of possibly hundreds of peers.
+/// Limit of cluster tasks: the listener, voter management, proposals, and two for each of possibly hundreds of peers.
 const CLUSTER_TASKS: usize = 4096;
 
-/// The node's task scopes, all on the control runtime.
+/// The node's bounded groups of background tasks, which all run on the control runtime.
 #[derive(Debug)]
 pub(crate) struct Scopes {
     pub(crate) own: TaskScope,

@@ -54,7 +54,7 @@ struct FileState {
 enum ReloadError {
     #[error("the configuration is empty")]
     Empty,
-    #[error("host: {0} is served and no longer named; restart the server to remove it")]
+    #[error("host: {0} is still served, but no longer named in the file; restart the server to remove it")]
     HostGone(String),
     #[error(transparent)]
     Settings(#[from] Problems),
@@ -108,12 +108,12 @@ impl RunningSettings {
         watch_files("settings_watch", scope, drain, move || inner.look())
     }
 
-    /// Reads the files at once, whether they have changed or not. Blocks on them.
+    /// Reloads the configuration now, whether or not the files have changed. Does blocking file I/O.
     pub(crate) fn read_again(&self) {
         let inner = &self.inner;
         let mut seen = inner.seen.lock();
         seen.handled = contents(&inner.sources, &inner.current.get());
-        // An explicit reload logs the rejection again.
+        // Forget the last rejection, so that an explicit reload logs it again.
         seen.refusal = None;
         inner.read_again(&mut seen);
     }
@@ -209,7 +209,7 @@ impl Inner {
     }
 }
 
-/// Applies the log level. Logging starts before all other subsystems.
+/// Applies a reloaded log level. It is always registered, because logging starts before all other subsystems.
 fn change_log(config: &Config) {
     if let Err(error) = rookery_telemetry::change_level(&config.log) {
         tracing::error!(%error, "cannot change the log level");

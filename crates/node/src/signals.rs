@@ -13,7 +13,7 @@ pub(crate) enum Signal {
     Reload,
 }
 
-/// The signals.
+/// Receives SIGTERM, SIGINT and SIGHUP.
 #[derive(Debug)]
 pub(crate) struct Signals {
     terminate: unix::Signal,

@@ -9,10 +9,10 @@ use crate::systemd;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A wait is first reported after this time.
+/// A start-up, drain or shutdown step is first reported after it has taken this long.
 const SLOW: Duration = Duration::from_secs(5);
 
-/// The intervals between log lines about one wait double up to this.
+/// The interval between log lines about one slow step doubles up to this limit.
 const MAX_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The slow wait that is being reported.
@@ -22,8 +22,8 @@ struct Reported {
     next_line: Duration,
 }
 
-/// Runs for as long as the node does.
-#[expect(clippy::infinite_loop, reason = "its scope ends it")]
+/// Reports slow steps to the log and to systemd, for as long as the node runs.
+#[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
 pub(crate) async fn report(status: WaitStatus) {
     let mut reported = None;
     loop {

@@ -14,7 +14,7 @@ use crate::directory::DataDirectory;
 use crate::error::StartError;
 use rookery_config::{self as config, StoreKind};
 
-/// The configured store: its ports with metrics, and the adapter behind them.
+/// The opened store: the storage traits, wrapped with metrics, and the concrete backend behind them.
 #[derive(Clone, Debug)]
 pub struct Stores {
     store: Arc<dyn Store>,
@@ -26,9 +26,9 @@ pub struct Stores {
 /// The concrete backend, for operations that the storage traits lack.
 #[derive(Clone, Debug)]
 pub enum Adapter {
-    /// In files in `data_dir`.
+    /// The embedded store and message log, in files in `data_dir`.
     Embedded(Arc<EmbeddedStore>, Arc<EmbeddedLog>),
-    /// In Redis.
+    /// The Redis store, which also holds the message log.
     Redis(Arc<RedisStore>),
 }
 
@@ -38,7 +38,7 @@ impl Stores {
     /// Opens the store. Disk I/O runs on the blocking threads of `runtime`.
     ///
     /// # Errors
-    /// When it cannot be opened. An unreachable Redis is not an error here: [`Self::health`] reports it.
+    /// When the store cannot be opened. An unreachable Redis is not an error here: [`Self::health`] reports it.
     pub async fn open(
         config: &config::Store,
         directory: &DataDirectory,
@@ -103,7 +103,7 @@ impl Stores {
         }
     }
 
-    /// Accounts, rosters, records of features.
+    /// The store of accounts, rosters and the records of features.
     pub fn store(&self) -> Arc<dyn Store> {
         Arc::clone(&self.store)
     }
@@ -118,7 +118,7 @@ impl Stores {
         self.claims.clone()
     }
 
-    /// The adapter.
+    /// The concrete backend behind the storage traits.
     pub fn adapter(&self) -> &Adapter {
         &self.adapter
     }
@@ -126,7 +126,7 @@ impl Stores {
     /// Checks that the store is usable, for the readiness probe.
     ///
     /// # Errors
-    /// Why it is unusable.
+    /// The reason why the store is unusable.
     pub fn health(&self) -> Result<(), StoreError> {
         match &self.adapter {
             Adapter::Embedded(store, log) => store.health().and_then(|()| log.health()),

@@ -8,17 +8,17 @@ use tokio::time::sleep;
 
 use crate::context::NodeContext;
 
-/// How much more time each report of a wait asks for. Reports come every second.
+/// How far each report of a slow step extends systemd's timeout. Reports are sent every second.
 const EXTENSION: Duration = Duration::from_secs(30);
 
 /// Shows a slow wait in `systemctl status`, and keeps systemd from killing the server for it.
 pub(crate) fn waiting(wait: &Wait) {
-    // A line break would begin another assignment.
+    // Replace control characters: in the notify protocol, a line break would start another variable assignment.
     let status = wait.to_string().replace(char::is_control, " ");
     send(&[NotifyState::Status(&status), extension(EXTENSION)]);
 }
 
-/// Clears the status.
+/// Clears the status line that `systemctl status` shows.
 pub(crate) fn not_waiting() {
     send(&[NotifyState::Status("")]);
 }
@@ -67,7 +67,7 @@ pub(crate) fn ending(within: Duration) {
     send(&[extension(within.saturating_add(EXTENSION))]);
 }
 
-/// Does nothing where there is no systemd.
+/// Sends a notification to systemd. Does nothing if the server does not run under systemd.
 fn send(states: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(states) {
         tracing::warn!(%error, "cannot notify systemd");

@@ -1,4 +1,4 @@
-//! The threads: arbiters for connections and sessions, and a runtime for everything else.
+//! The threads: workers (actix arbiters) for connections and sessions, and the control runtime for everything else.
 
 use std::fs;
 use std::time::Duration;
@@ -16,19 +16,19 @@ use rookery_config::Config;
 /// The interval of each thread's heartbeat.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often blocking work is timed.
+/// How often the wait for a blocking thread is measured.
 const BLOCKING_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A heartbeat this late means that the process was stalled.
 const STALL_THRESHOLD: Duration = Duration::from_secs(2);
 
-/// The threads of connections and sessions.
+/// The worker threads (actix arbiters) that run connections and sessions.
 #[derive(Debug, Default)]
 pub(crate) struct Arbiters {
     arbiters: Vec<Arbiter>,
 }
 
-/// The metrics that an arbiter updates with each heartbeat.
+/// The metrics that a worker thread updates with each heartbeat.
 struct ArbiterMetrics {
     lag: Histogram,
     busy: Seconds,
@@ -36,8 +36,8 @@ struct ArbiterMetrics {
     last: (Duration, Instant),
 }
 
-/// Builds the runtime for work that must neither block nor wait for an arbiter: the store,
-/// password hashing, HTTP, listeners.
+/// Builds the runtime for work that must neither block a worker thread nor wait for one: the store, password hashing,
+/// HTTP, listeners.
 ///
 /// # Errors
 /// When its threads cannot be started.
@@ -57,12 +57,12 @@ pub fn control_runtime(config: &Config) -> Result<Runtime, StartError> {
 /// Raises the open-file limit to the hard limit, since each connection needs a descriptor.
 pub(crate) fn allow_many_files() {
     match rlimit::increase_nofile_limit(u64::MAX) {
-        Ok(limit) => tracing::debug!(limit, "open files"),
+        Ok(limit) => tracing::debug!(limit, "raised the limit of open files"),
         Err(error) => tracing::warn!(%error, "the limit of open files cannot be raised"),
     }
 }
 
-/// The names of the threads with heartbeats: the arbiters, then the control runtime.
+/// The names of the threads with heartbeats: the worker threads, then the control runtime.
 pub(crate) fn names(config: &Config) -> Vec<String> {
     let arbiters = (0..count(config)).map(|index| format!("arbiter-{index}"));
     arbiters.chain(["control".to_owned()]).collect()
@@ -86,7 +86,7 @@ pub(crate) fn beat_control(
 }
 
 /// Periodically measures how long an empty task waits for a blocking thread.
-#[expect(clippy::infinite_loop, reason = "its scope ends it")]
+#[expect(clippy::infinite_loop, reason = "the task is cancelled at shutdown")]
 async fn time_blocking(lag: Histogram, clock: Clock) {
     loop {
         tokio::time::sleep(BLOCKING_PROBE_INTERVAL).await;
@@ -100,7 +100,7 @@ async fn time_blocking(lag: Histogram, clock: Clock) {
 // === impl Arbiters ===
 
 impl Arbiters {
-    /// Starts the arbiters and their heartbeats. Must be called within an actix system.
+    /// Starts the worker threads and their heartbeats. Must be called within an actix system.
     pub(crate) fn start(
         config: &Config,
         heartbeats: &Heartbeats,
@@ -109,7 +109,7 @@ impl Arbiters {
     ) -> Self {
         let lag = registry.histogram(
             "runtime_scheduling_lag_seconds",
-            "Timer lateness on the arbiters. High values mean that an arbiter is blocked.",
+            "Timer lateness on the worker threads. High values mean that a worker thread is blocked.",
         );
         let arbiters: Vec<Arbiter> = (0..count(config)).map(|_| Arbiter::new()).collect();
         let names = names(config);
@@ -120,7 +120,7 @@ impl Arbiters {
             .collect();
         let busy: ByName<Seconds, ()> = registry.by_name(
             "runtime_worker_busy_ratio",
-            "Fraction of the last second that each arbiter was busy.",
+            "Fraction of the last second that each worker thread was busy.",
             "worker",
             &names,
         );
@@ -132,7 +132,7 @@ impl Arbiters {
             };
             let beat = beat(index, heartbeats.clone(), clock.clone(), Some(pulse));
             if !arbiter.spawn(beat) {
-                tracing::error!(index, "an arbiter exited during start-up");
+                tracing::error!(index, "a worker thread exited during start-up; this is a bug");
             }
         }
         Self { arbiters }
@@ -142,14 +142,14 @@ impl Arbiters {
         self.arbiters.iter().map(Arbiter::handle).collect()
     }
 
-    /// Stops the arbiters and joins their threads.
+    /// Stops the worker threads and joins them.
     pub(crate) fn stop(self) {
         for arbiter in &self.arbiters {
             arbiter.stop();
         }
         for arbiter in self.arbiters {
             if arbiter.join().is_err() {
-                tracing::error!("an arbiter has panicked");
+                tracing::error!("a worker thread has panicked; this is a bug");
             }
         }
     }
@@ -158,7 +158,7 @@ impl Arbiters {
 /// Sends heartbeats for as long as its thread makes progress.
 #[expect(
     clippy::infinite_loop,
-    reason = "it ends with its thread, or with the scope that owns it"
+    reason = "the task ends with its thread, or is cancelled at shutdown"
 )]
 async fn beat(
     thread: usize,

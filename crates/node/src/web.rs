@@ -26,7 +26,7 @@ use rookery_config::Config;
 /// Admits WebSocket and BOSH streams as client connections.
 struct HttpStreams(WebClients);
 
-/// The connection slot of one such stream.
+/// The client connection slot that one WebSocket or BOSH stream occupies.
 struct HttpSlot(WebPermit);
 
 #[async_trait]

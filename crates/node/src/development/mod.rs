@@ -15,7 +15,7 @@ use rookery_config::Loaded;
 
 const HOST: &str = "localhost";
 const NAMES: [&str; 2] = ["alice", "bob"];
-/// Characters of a password: 80 bits.
+/// Length of a generated password; 16 characters hold 80 random bits.
 const LENGTH: usize = 16;
 /// The password alphabet, without easily confused characters.
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
@@ -50,7 +50,7 @@ pub(crate) async fn welcome(node: &Node) -> Result<(), StartError> {
         .map_err(StartError::Output)
 }
 
-/// Creates the missing accounts, and returns one line for each.
+/// Creates the missing development accounts, and returns one `JID password` line for each.
 async fn make_accounts(node: &Node) -> Result<String, StartError> {
     let mut accounts = String::new();
     for name in NAMES {
@@ -123,7 +123,7 @@ fn text(node: &Node, accounts: &str) -> String {
         );
         text.push_str(&examples);
     }
-    // Use the name as typed, since the binary may not be on the `PATH`.
+    // Print the binary's name as the user typed it, since the binary may not be on the `PATH`.
     let program = std::env::args_os()
         .next()
         .unwrap_or_else(|| "rookery".into());

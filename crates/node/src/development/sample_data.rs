@@ -78,7 +78,7 @@ fn create_room(nick: &str) -> [String; 5] {
             "<message type='groupchat' id='hello' to='{ROOM}'><body>This is your own Rookery server. \
              To chat, log in as the other user in a private browser window.</body></message>"
         ),
-        // The answer shows that the room has handled the messages.
+        // The response to this ping shows that the room has handled the messages before it.
         format!("<iq type='get' id='script' to='{ROOM}/{nick}'><ping xmlns='urn:xmpp:ping'/></iq>"),
     ]
 }

@@ -53,7 +53,7 @@ pub(crate) struct Node {
     saved_sessions: SavedSessions,
 }
 
-/// The parts that exist before a node joins its cluster.
+/// The subsystems that are started before a node joins its cluster.
 struct Base {
     context: NodeContext,
     drain: Drain,
@@ -65,7 +65,7 @@ struct Base {
     ops: Ops,
 }
 
-/// Ends sessions for the administration.
+/// Lets administration operations end an account's sessions and send stanzas, through the router.
 #[derive(Debug)]
 struct SessionAdmin(Router);
 
@@ -88,7 +88,8 @@ impl Node {
         let stores = context.stores().await?;
         watch.lap(Phase::Store);
         let arbiters = context.threads()?;
-        // Before joining the cluster, so that liveness probes are answered meanwhile.
+        // Start the operations listener before joining the cluster, so that liveness probes are answered during the
+        // join.
         let administration = context.administration()?;
         let ops = context.operators(administration.clone())?;
         let joined = Cluster::join(&context, &stores, &certificates).await?;
@@ -114,7 +115,7 @@ impl Node {
         }
     }
 
-    /// Starts the homes, the services and the listeners of a node that has joined its cluster, or is alone.
+    /// Starts the homes, the services and the listeners of a node that has joined its cluster or is standalone.
     async fn open(
         mut base: Base,
         cluster: Option<Cluster>,
@@ -195,7 +196,7 @@ impl Node {
         self.context.settings.get()
     }
 
-    /// The node's wait status.
+    /// The step that the node is waiting for while it starts, drains or stops.
     pub(crate) fn wait(&self) -> &WaitStatus {
         self.context.health.wait()
     }
@@ -208,7 +209,7 @@ impl Node {
         &self.operations
     }
 
-    /// Returns when the other nodes have declared this run dead.
+    /// Returns when the other nodes have declared this process dead.
     pub(crate) async fn given_up(&self) {
         match &self.cluster {
             Some(cluster) => cluster.node.given_up().await,
@@ -252,7 +253,7 @@ impl Node {
                 refused = report.refused.len(),
                 "certificates reloaded"
             ),
-            Err(error) => tracing::error!(%error, "reload failed"),
+            Err(error) => tracing::error!(%error, "reload failed: the configuration reload task did not finish"),
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::saved_sessions;
 /// How often the remaining sessions and connections are counted.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// How long the tasks of a scope get to end by themselves.
+/// How long background tasks get to finish at shutdown before they are cancelled.
 const TASK_GRACE: Duration = Duration::from_secs(1);
 
 // === impl Node ===
@@ -61,13 +61,13 @@ impl Node {
         let to_save = self.close_streams(are_elsewhere, share).await;
         self.settle(to_save, share).await;
         if let Some(cluster) = &self.cluster {
-            wait.begin("the cluster to record the end of this run");
+            wait.begin("the cluster to record that this node stops");
             cluster.leave().await;
         }
         wait.begin("the worker threads to stop");
         // Joining the threads must not block the shutdown timeout or signal handling.
         if let Err(error) = control.spawn_blocking(move || arbiters.stop()).await {
-            tracing::error!(%error, "waiting for the arbiters failed");
+            tracing::error!(%error, "cannot wait for the worker threads to stop; shutdown continues");
         }
         wait.begin("the store to finish its writes");
         self.stores.close().await;
@@ -93,9 +93,9 @@ impl Node {
         }
         self.clients_gone(to_save.is_some()).await;
         self.wait().begin("the component and s2s streams to close");
-        // After the clients, so that components receive their unavailable presence.
+        // Close components after the clients, so that components receive the clients' unavailable presence.
         self.component.stop(self.close_timeout()).await;
-        // The homes still run, to handle stanzas that cannot be delivered.
+        // Close federation while the homes still run, so that they can handle stanzas that cannot be delivered.
         self.context.servers.stop(self.close_timeout()).await;
         let scopes = &self.context.scopes;
         scopes.listeners.close(TASK_GRACE).await;
@@ -118,8 +118,9 @@ impl Node {
                 .begin("the other nodes to acknowledge forwarded stanzas");
             handover.finish().await;
         }
-        self.wait().begin("the store to take the stanzas in flight");
-        // Otherwise the timeout of the whole shutdown applies.
+        self.wait().begin("the stanzas in flight to be stored");
+        // Limit this wait only if sessions must still be saved afterwards. Otherwise the overall shutdown timeout
+        // applies.
         let limit = if to_save.is_some() {
             within
         } else {
@@ -193,8 +194,8 @@ impl Node {
         Duration::from_secs(self.config().stream.close_timeout_seconds)
     }
 
-    /// Waits until the homes have stored the stanzas that their sessions returned: no task of theirs runs, and a
-    /// round trip through every home's queue starts no new one.
+    /// Waits until the homes have stored the undelivered stanzas of closed sessions. That is so when no account task
+    /// runs after a round trip through every home's queue.
     async fn homes_quiet(&self) {
         until_quiet(async || {
             self.router.sessions().await;
