@@ -52,7 +52,7 @@ struct LocalUser {
 // === impl Administration ===
 
 impl Administration {
-    /// Creates an API that accepts these tokens.
+    /// Creates the administration API, which accepts these bearer tokens.
     pub fn new(tokens: Tokens, scope: TaskScope, registry: &Registry) -> Self {
         let denied = registry.counters(
             "admin_denied_total",
@@ -80,7 +80,7 @@ impl Administration {
     /// Starts serving operations.
     pub fn open(&self, operations: Operations) {
         if self.operations.set(operations).is_err() {
-            tracing::error!("administration was opened twice");
+            tracing::error!("the administration API was opened twice; this is a bug");
         }
     }
 
@@ -93,7 +93,7 @@ impl Administration {
             tracing::warn!(user = ?user.id, "administration socket: access denied to a user other than the server's");
             return Err(self.deny(
                 Denial::OtherUser,
-                "this socket is for the user that runs the server",
+                "only the user that runs the server may use the administration socket",
             ));
         }
         let from: Option<IpAddr> = request.peer_addr().map(|address| address.ip());
@@ -109,7 +109,7 @@ impl Administration {
             return Err(self.deny(Denial::NoToken, missing));
         };
         let actor = tokens.find(token, from);
-        actor.ok_or_else(|| self.deny(Denial::UnknownToken, "this token is not known"))
+        actor.ok_or_else(|| self.deny(Denial::UnknownToken, "this token is not known: it matches no [[admin.token]]"))
     }
 
     fn deny(&self, denial: Denial, reason: &str) -> HttpResponse {

@@ -14,17 +14,17 @@ use crate::heartbeats::Heartbeats;
 const PROBE_WINDOW: Duration = Duration::from_secs(60);
 
 label! {
-    /// The state of the node.
+    /// The lifecycle state of the node.
     pub enum State("state") {
-        /// It is getting ready.
+        /// The node is starting its local subsystems.
         Starting = "starting",
-        /// It has started locally and is looking for the other nodes of its cluster.
+        /// The node has started locally and is looking for the other nodes of its cluster.
         Joining = "joining",
-        /// It serves.
+        /// The node serves clients.
         Serving = "serving",
-        /// It was asked to shut down.
+        /// The node was asked to drain or shut down.
         Draining = "draining",
-        /// It has ended.
+        /// The node has shut down.
         Stopped = "stopped",
     }
 }
@@ -32,13 +32,13 @@ label! {
 label! {
     /// A condition for the node to be ready.
     pub enum Gate("gate") {
-        /// The configuration is in use.
+        /// The configuration is loaded.
         Config = "config",
         /// The store answers.
         Store = "store",
         /// All listeners are bound.
         Listeners = "listeners",
-        /// The node is in step with its cluster, if it has one.
+        /// The node is standalone, or its cluster has a leader and has granted it a lease.
         Cluster = "cluster",
         /// There is a certificate that is valid now.
         Certificate = "certificate",
@@ -85,7 +85,7 @@ struct Inner {
 // === impl Health ===
 
 impl Health {
-    /// Creates the health of a starting node, with all gates shut except `NotDraining`.
+    /// Creates the health of a starting node, with all readiness gates closed except `NotDraining`.
     pub fn new(registry: &Registry, heartbeats: Heartbeats) -> Self {
         let state = registry.gauges("lifecycle_state", "1 for the node's current state.");
         let gates = registry.gauges("ready", "1 if the readiness gate is open, 0 if it is shut.");
@@ -106,7 +106,7 @@ impl Health {
         }
     }
 
-    /// Enters a state.
+    /// Sets the node's lifecycle state. Draining or stopping also makes the node not ready.
     pub fn enter(&self, state: State) {
         self.inner.state.set_only(state);
         if matches!(state, State::Draining | State::Stopped) {
@@ -114,7 +114,7 @@ impl Health {
         }
     }
 
-    /// Opens or shuts a gate.
+    /// Opens or closes a readiness gate.
     pub fn set(&self, gate: Gate, open: bool) {
         self.inner.gates.of(gate).set(i64::from(open));
     }
@@ -124,7 +124,7 @@ impl Health {
         self.inner.startup.of(phase).set(duration);
     }
 
-    /// The state.
+    /// The node's current lifecycle state.
     pub fn state(&self) -> State {
         let is_now = |state: &&State| self.inner.state.of(**state).get() == 1;
         State::VALUES
@@ -134,14 +134,14 @@ impl Health {
             .unwrap_or(State::Starting)
     }
 
-    /// All gates, and whether each is open.
+    /// All readiness gates, and whether each is open.
     pub fn gates(&self) -> impl Iterator<Item = (Gate, bool)> {
         Gate::VALUES
             .iter()
             .map(|gate| (*gate, self.inner.gates.of(*gate).get() == 1))
     }
 
-    /// Whether the node serves, every gate is open, and nothing has failed for good.
+    /// Whether the node is serving, every readiness gate is open, and no fatal failure has occurred.
     pub fn is_ready(&self) -> bool {
         let is_well = self.failure().is_none();
         is_well && self.state() == State::Serving && self.gates().all(|(_, open)| open)
@@ -175,7 +175,7 @@ impl Health {
         &self.inner.wait
     }
 
-    /// The names of the closed gates that show a fault, which a drain is not.
+    /// The names of the closed readiness gates, except `NotDraining`, since a drain is not a fault.
     pub fn closed_gates(&self) -> Vec<String> {
         let closed = self
             .gates()

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-/// How many connections may wait until they are accepted.
+/// How many connections the kernel may queue before they are accepted.
 const BACKLOG: i32 = 1024;
 
 /// Binds one address of a listener. An IPv6 socket keeps the system's dual-stack default, unless the listener also

@@ -18,7 +18,7 @@ use crate::listening;
 use crate::probes::{self, ProbeResult};
 use crate::socket::{Socket, SocketFile};
 
-/// Few connections, and none for long: scrapes and probes are short.
+/// Connection limit of the operations listener. It is low because scrapes and probes are few and short.
 const CONNECTIONS: usize = 256;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(75);
@@ -35,7 +35,7 @@ pub struct OpsListener {
     pub address: Vec<SocketAddr>,
 }
 
-/// The running listener.
+/// The running operations listener, which serves metrics, probes and administration.
 #[derive(Debug)]
 pub struct Ops {
     addresses: Vec<SocketAddr>,
@@ -57,17 +57,17 @@ pub enum OpsError {
 /// Dependencies of the operations listener.
 #[derive(Clone, Debug)]
 pub struct Sources {
-    /// The metrics.
+    /// The registry whose metrics `/metrics` serves.
     pub registry: Registry,
     /// The node's health.
     pub health: Health,
-    /// The clock.
+    /// The clock for heartbeat and probe times.
     pub clock: Clock,
     /// The administration API.
     pub administration: Administration,
 }
 
-/// Listens on all addresses and on the local socket; the task runs in the scope.
+/// Starts the operations listener on all configured addresses and the administration socket, as a task in `scope`.
 pub fn listen(
     config: &OpsListener,
     socket: Socket,

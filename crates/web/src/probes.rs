@@ -13,7 +13,7 @@ pub(crate) struct ProbeResult {
     pub(crate) text: String,
 }
 
-/// All metrics.
+/// Renders all metrics in the Prometheus text format.
 pub(crate) fn metrics(registry: &Registry) -> String {
     let mut text = registry.render();
     text.push_str(&process::render());
@@ -40,7 +40,8 @@ pub(crate) fn live(health: &Health, now: Instant) -> ProbeResult {
     }
 }
 
-/// Startup: the local part of the start is complete. A node must not be killed while it waits for other nodes.
+/// Startup probe: succeeds once the local subsystems have started, so that a node is not killed while it waits for
+/// other nodes.
 pub(crate) fn started(health: &Health) -> ProbeResult {
     let state = health.state();
     ProbeResult {

@@ -3,14 +3,14 @@
 use std::fmt::Write;
 use std::fs;
 
-/// A metric of the process.
+/// The description of a metric that is computed at each scrape.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
-    /// Its name.
+    /// The metric's name.
     pub name: &'static str,
-    /// `counter` or `gauge`.
+    /// The metric's type: `counter` or `gauge`.
     pub kind: &'static str,
-    /// Its help text.
+    /// The metric's help text.
     pub help: &'static str,
 }
 
@@ -55,7 +55,7 @@ pub const METRICS: [Metric; 7] = [
     CPU, MAX_FILES, OPEN_FILES, RESIDENT, STARTED, THREADS, VIRTUAL,
 ];
 
-/// Linux counts processor time in hundredths of a second on every architecture that we build for.
+/// Linux counts CPU time in hundredths of a second on every architecture that we build for.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Renders the available process metrics in the Prometheus text format.
@@ -68,7 +68,7 @@ pub fn render() -> String {
                 text,
                 "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}"
             );
-            // Writing to text cannot fail.
+            // Writing to a `String` cannot fail.
             lines.unwrap_or_default();
         }
     };
@@ -127,7 +127,7 @@ fn kibibytes(status: &str, name: &str) -> Option<f64> {
     field(status, name).map(|kibibytes| kibibytes * 1024.0)
 }
 
-/// The number after a name at the beginning of a line.
+/// Parses the number that follows `name` on the line that starts with `name`.
 fn field(text: &str, name: &str) -> Option<f64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     rest.split_whitespace().next()?.parse().ok()

@@ -20,7 +20,7 @@ pub(crate) fn append(text: &mut String) {
         text,
         "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {count}"
     );
-    // Writing to text cannot fail.
+    // Writing to a `String` cannot fail.
     lines.unwrap_or_default();
 }
 

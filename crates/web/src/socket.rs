@@ -21,7 +21,7 @@ pub struct Socket {
 #[derive(Debug)]
 pub(crate) struct SocketFile(PathBuf);
 
-/// Why the socket could not be made.
+/// Why the administration socket could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum SocketError {
     /// The path is too long for a socket.
@@ -30,10 +30,10 @@ pub enum SocketError {
         .0.display()
     )]
     TooLong(PathBuf),
-    /// The system refused.
-    #[error("cannot make the administration socket {}: {source}", path.display())]
+    /// A system call failed.
+    #[error("cannot create the administration socket {}: {source}", path.display())]
     Io {
-        /// The socket.
+        /// The path of the socket.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
@@ -43,8 +43,8 @@ pub enum SocketError {
 // === impl Socket ===
 
 impl Socket {
-    /// Listens on `path`, replacing a socket left by an earlier process. The caller must ensure that no other server
-    /// is running, which holding the store guarantees.
+    /// Listens on `path`, replacing a socket left by an earlier process. The caller must hold the store's lock, which
+    /// guarantees that no other server is running.
     ///
     /// # Errors
     /// Fails if the path is too long or a system call fails.

@@ -21,7 +21,8 @@ const UNAUTHENTICATED_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(super) struct Activity {
-    /// Whether the peer is a trusted proxy. Its connection counts for the client of its latest request.
+    /// Whether the peer is a trusted proxy. A proxy's connection counts against the limits of the client that sent its
+    /// latest request.
     pub(super) is_proxy: bool,
     permit: RefCell<Option<AddressPermit>>,
     /// Whether a handler is running. Handlers have timeouts of their own.
@@ -34,7 +35,8 @@ pub(super) struct Activity {
 // === impl Activity ===
 
 impl Activity {
-    /// The state of a new connection. A trusted proxy has no `permit`.
+    /// Creates the state of a new connection. `permit` counts it against its address's limits; a trusted proxy has
+    /// none.
     pub(super) fn new(permit: Option<AddressPermit>) -> Rc<Self> {
         Rc::new(Self {
             is_proxy: permit.is_none(),
@@ -55,14 +57,14 @@ impl Activity {
         self.permit.replace(permit);
     }
 
-    /// Notes that the client knows the id of a BOSH session or the URL of a file.
+    /// Stops counting the connection as unauthenticated, because the client knows a BOSH session id or a file's URL.
     pub(super) fn authenticate(&self) {
         if let Some(permit) = &mut *self.permit.borrow_mut() {
             permit.unauthenticated = None;
         }
     }
 
-    /// Suspends the timeout while `handler` runs.
+    /// Suspends the idle timeout while `handler` runs.
     pub(super) async fn handle<T>(&self, handler: impl Future<Output = T>) -> T {
         self.is_handling.set(true);
         let response = handler.await;
@@ -71,12 +73,12 @@ impl Activity {
         response
     }
 
-    /// Restarts the timeout.
+    /// Restarts the idle timeout.
     pub(super) fn progress(&self) {
         self.last_progress.set(Instant::now());
     }
 
-    /// Completes when the connection has to be closed.
+    /// Completes when the connection has been idle for too long and must be closed.
     pub(super) async fn timed_out(&self) {
         loop {
             if self.is_handling.get() {

@@ -11,26 +11,26 @@ use rookery_telemetry::Gauge;
 
 use super::metrics::{Rejection, WebMetrics};
 
-/// One address may hold this fraction of the listener's connections, whatever the configuration allows.
+/// One address may hold at most 1/N of the listener's connections, whatever the configuration allows.
 const ADDRESS_SHARE: usize = 4;
 
-/// Connections of an address while the node is short of memory: enough for logged-in BOSH clients to continue.
+/// Connection limit per address while the node is short of memory: enough for logged-in BOSH clients to continue.
 const LOW_MEMORY_CONNECTIONS: usize = 16;
 
-/// BOSH requests larger than `stream.max_bytes_before_auth` that may be in progress at one time.
+/// How many BOSH requests larger than `stream.max_bytes_before_auth` may be in progress at one time.
 const MAX_LARGE_BODIES: usize = 64;
 const MAX_LARGE_BODIES_PER_ADDRESS: usize = 8;
 
 /// The settings of `[limits]` and `[stream]` that also apply to HTTP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WebLimits {
-    /// `limits.connections_per_address`
+    /// The maximum number of connections from one address (`limits.connections_per_address`).
     pub connections_per_address: usize,
-    /// `limits.unauthenticated_per_address`
+    /// The maximum number of unauthenticated connections from one address (`limits.unauthenticated_per_address`).
     pub unauthenticated_per_address: usize,
-    /// `stream.max_stanza_bytes`
+    /// The maximum size of a stanza (`stream.max_stanza_bytes`).
     pub max_stanza_bytes: usize,
-    /// `stream.max_bytes_before_auth`
+    /// The maximum size of a request before login (`stream.max_bytes_before_auth`).
     pub max_bytes_before_auth: usize,
 }
 
@@ -42,7 +42,7 @@ pub(super) struct Admission {
     metrics: WebMetrics,
 }
 
-/// Identifies a counter.
+/// Identifies a counter of connections or large request bodies, in total or for one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Key {
     Connections,
@@ -52,29 +52,29 @@ enum Key {
     LargeBodiesOf(Network),
 }
 
-/// Holds only keys that have permits, so the number of connections bounds it.
+/// The admission counters. A counter is removed at zero, so the number of connections bounds the map's size.
 #[derive(Clone, Debug, Default)]
 struct Counts(Arc<Mutex<HashMap<Key, usize>>>);
 
-/// One unit of a count, released on drop.
+/// One unit of an admission counter, which is decremented on drop.
 #[derive(Debug)]
 pub(super) struct Permit {
     counts: Counts,
     key: Key,
 }
 
-/// A connection's share of the listener's capacity.
+/// Counts one connection against the HTTP listener's capacity, until it is dropped.
 #[derive(Debug)]
 pub(super) struct ConnectionPermit {
     _total: Permit,
     gauge: Gauge,
 }
 
-/// A connection's share of the limits of an address.
+/// Counts one connection against the limits of its client address, until it is dropped.
 #[derive(Debug)]
 pub(super) struct AddressPermit {
     _connection: Permit,
-    /// Released once the connection has served a BOSH session or a file.
+    /// Counts the connection as unauthenticated, until it has served a BOSH session or a file.
     pub(super) unauthenticated: Option<Permit>,
 }
 

@@ -26,7 +26,7 @@ use super::activity::{Activity, IDLE_TIMEOUT};
 use super::metrics::Rejection;
 use super::{HttpContext, handshake, plain};
 
-/// How long the handshake of TLS may take.
+/// How long the TLS handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// How long the first request head may take, and how long closing a connection may take.
@@ -91,7 +91,8 @@ pub(super) fn service(
     })
 }
 
-/// Serves one connection within the limits. A refused connection gets no response, since that could need TLS.
+/// Serves one connection within the limits. A refused connection is closed without a response, which could need a TLS
+/// handshake first.
 async fn serve(
     clients: web::Data<HttpContext>,
     http: Rc<impl Service<Accepted, Response = (), Error = DispatchError>>,
@@ -126,7 +127,8 @@ async fn serve(
     result.inspect_err(|error| tracing::debug!(%peer, %error, "HTTP connection failed"))
 }
 
-/// Runs around every handler. Behind a trusted proxy, the limits of an address can apply only here.
+/// Middleware around every handler. Applies per-address limits to proxied requests, whose client is known only from
+/// their headers.
 async fn admit_request(
     clients: web::Data<HttpContext>,
     request: ServiceRequest,
@@ -191,7 +193,7 @@ impl AsyncRead for Connection {
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
         if this.is_write_blocked {
-            // `poll_write` wakes the task.
+            // `poll_write` wakes this task once the socket accepts data again.
             return Poll::Pending;
         }
         let room = buffer.remaining();

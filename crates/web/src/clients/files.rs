@@ -88,7 +88,7 @@ impl UploadTasks {
     }
 }
 
-/// Receives an upload (§"Upload").
+/// Receives the PUT request of an upload (XEP-0363, "Upload").
 pub(super) async fn put(
     clients: web::Data<HttpContext>,
     files: web::Data<Files>,
@@ -179,7 +179,7 @@ fn in_time(payload: web::Payload, activity: Rc<Activity>) -> impl Stream<Item = 
     })
 }
 
-/// Whether two content types are the same but for their parameters.
+/// Whether two content types are equal, ignoring parameters such as `charset`.
 fn is_same_type(one: &str, other: &str) -> bool {
     let essence = |text: &str| {
         text.split(';')

@@ -22,14 +22,14 @@ struct Hop {
     is_https: bool,
 }
 
-/// The headers of a request that matter here, each with all its values in order.
+/// The forwarding headers of a request, each with all its values joined in order.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Headers<'a> {
-    /// `Forwarded`
+    /// The value of the `Forwarded` header.
     pub(super) forwarded: &'a str,
-    /// `X-Forwarded-For`
+    /// The value of the `X-Forwarded-For` header.
     pub(super) forwarded_for: &'a str,
-    /// `X-Forwarded-Proto`
+    /// The value of the `X-Forwarded-Proto` header.
     pub(super) forwarded_proto: &'a str,
 }
 
@@ -107,7 +107,7 @@ impl Headers<'_> {
 // === impl Hop ===
 
 impl Hop {
-    /// Reads `for=192.0.2.43;proto=https` (§4).
+    /// Parses one element of a `Forwarded` header, such as `for=192.0.2.43;proto=https` (RFC 7239 §4).
     fn read(element: &str) -> Self {
         let mut hop = Self::default();
         for pair in split(element, ';') {

@@ -16,7 +16,7 @@ use super::connection::{Connection, Https};
 use super::websocket::WebSocket;
 use super::{Binding, HttpContext, HttpError, StreamPermit, Upgraded, WEBSOCKET};
 
-/// The name of the subprotocol (§5.1).
+/// The name of the WebSocket subprotocol (RFC 7395 §5.1).
 const PROTOCOL: &str = "xmpp";
 
 /// Answers a request that lacks the WebSocket upgrade.
@@ -43,7 +43,7 @@ pub(super) async fn upgrade(
     Ok(())
 }
 
-/// Validates the handshake and admits the client. Returns the response and the connection permit.
+/// Validates the handshake and admits the client. Returns the response and the client's connection slot.
 async fn agree(
     clients: &HttpContext,
     request: &Request,
@@ -53,7 +53,7 @@ async fn agree(
     if path.strip_suffix('/').unwrap_or(path) != WEBSOCKET || !clients.offers(Binding::Websocket) {
         return Err(HttpError(
             StatusCode::NOT_FOUND,
-            "there is no WebSocket here",
+            "there is no WebSocket endpoint at this path",
         ));
     }
     let Ok(mut response) = ws::handshake(head) else {
@@ -78,7 +78,7 @@ async fn agree(
     let place = clients.admit(Binding::Websocket, head, is_https).await?;
     response.insert_header((header::CACHE_CONTROL, "no-store"));
     let response = response.message_body(()).map_err(|_| {
-        let text = "the handshake could not be answered";
+        let text = "cannot build the response to the WebSocket handshake";
         HttpError(StatusCode::INTERNAL_SERVER_ERROR, text)
     })?;
     Ok((response, place))

@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::{BOSH, Binding, HttpContext, WEBSOCKET};
 
-/// The namespace of the document (RFC 6415 §3.1).
+/// The namespace of the XML host-meta document (RFC 6415 §3.1).
 const XRD: &str = "http://docs.oasis-open.org/ns/xri/xrd-1.0";
 
 /// Returns the link relation and URL of each enabled connection method.
@@ -48,7 +48,7 @@ pub(super) async fn json(clients: web::Data<HttpContext>, request: HttpRequest) 
     )
 }
 
-/// "Implementation Notes": clients of other origins may read it.
+/// Builds a host-meta response that clients of any origin may read (XEP-0156, "Implementation Notes").
 fn answer(content_type: &'static str, text: Vec<u8>) -> HttpResponse {
     HttpResponse::Ok()
         .content_type(content_type)

@@ -5,7 +5,7 @@ use rookery_telemetry::{CounterFamily, Gauge, Registry, label};
 label! {
     /// Why a connection or request was refused or closed.
     pub(super) enum Rejection("reason") {
-        /// The listener has as many connections as it may have.
+        /// The listener has reached its connection limit.
         MaxConnections = "max_connections",
         /// The address has too many connections.
         AddressConnections = "address_connections",
@@ -17,7 +17,7 @@ label! {
         Timeout = "timeout",
         /// The request is not HTTP.
         Malformed = "malformed",
-        /// A BOSH request is larger than its sender may send.
+        /// A BOSH request exceeds the size limit, which is lower before login.
         BodyTooLarge = "body_too_large",
         /// Too many large BOSH requests are in progress.
         LargeBodies = "large_bodies",
@@ -35,7 +35,7 @@ pub struct WebMetrics {
 // === impl WebMetrics ===
 
 impl WebMetrics {
-    /// Registers the metrics. They exist also where the listener is off.
+    /// Registers the HTTP listener's metrics. They are exported even if the listener is disabled.
     pub fn register(registry: &Registry) -> Self {
         Self {
             connections: registry.gauge(
@@ -44,7 +44,7 @@ impl WebMetrics {
             ),
             capacity: registry.gauge(
                 "http_connection_capacity",
-                "The most connections that the HTTP listener accepts.",
+                "Maximum number of connections that the HTTP listener accepts.",
             ),
             rejected: registry.counters(
                 "http_rejected_total",

@@ -80,7 +80,7 @@ pub struct HttpListener {
 /// Forwards BOSH requests to the cluster node that holds their session (XEP-0124).
 #[async_trait]
 pub trait BoshForwarder: Send + Sync {
-    /// The number of this node.
+    /// The cluster id of this node, which prefixes the ids of its BOSH sessions.
     fn own(&self) -> u64;
 
     /// Forwards a request to `node` and returns its response, or `None` if the node is down.
@@ -99,11 +99,11 @@ pub struct WebSources {
     pub metrics: WebMetrics,
     /// The store of uploaded files, if uploads are enabled.
     pub files: Option<Files>,
-    /// The host that the page is for.
+    /// The XMPP domain that the bundled web client logs in to.
     pub host: String,
-    /// The base URLs of upload slots. The page may connect to their origins.
+    /// The base URLs of upload slots. The bundled web client may connect to their origins.
     pub upload_urls: Vec<String>,
-    /// The other nodes, if there are any.
+    /// Forwards BOSH requests to other nodes; `None` on a standalone server.
     pub others: Option<Arc<dyn BoshForwarder>>,
     /// The pending ACME challenge responses.
     pub challenges: Challenges,
@@ -111,7 +111,7 @@ pub struct WebSources {
     pub connections: usize,
 }
 
-/// The running listener. Cheap to clone.
+/// The running HTTP listener for clients. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct WebListener {
     /// Bound addresses without TLS.
@@ -143,7 +143,7 @@ struct HttpContext {
     challenges: web::Data<Challenges>,
 }
 
-/// Listens on all addresses; the task runs in the scope.
+/// Starts the HTTP listener for clients on all configured addresses, as a task in `scope`.
 ///
 /// # Errors
 /// Fails on the first address that cannot be bound.
@@ -170,7 +170,8 @@ pub fn serve(
     let mut server = Server::build()
         .disable_signals()
         .workers(threads)
-        // One more than `Admission` allows, so that it refuses and counts what actix would leave in the backlog.
+        // Allow one more connection than `Admission` does, so that `Admission` refuses and counts excess connections.
+        // Otherwise actix would leave them waiting in the backlog.
         .max_concurrent_connections(sources.connections.div_ceil(threads) + 1)
         .shutdown_timeout(STOP_SECONDS);
     let (mut plain, mut tls) = (Vec::new(), Vec::new());
@@ -214,7 +215,7 @@ pub fn serve(
     })
 }
 
-/// Users and proxy configurations often add a slash.
+/// Returns the path without and with a trailing slash, which users and proxy configurations often add.
 fn with_trailing_slash(path: &str) -> [String; 2] {
     [path.to_owned(), format!("{path}/")]
 }
@@ -259,7 +260,7 @@ impl WebListener {
         self.limits.set(limits);
     }
 
-    /// Stops listening. Streams that are open end with their connections.
+    /// Aborts uploads and stops the HTTP listener. Open XMPP streams end when their connections close.
     pub async fn stop(&self) {
         self.uploads.abort(Duration::from_secs(STOP_SECONDS)).await;
         self.server.stop(false).await;

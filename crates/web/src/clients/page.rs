@@ -16,10 +16,10 @@ const INDEX: &str = include_str!("../../page/index.html");
 const START: &str = include_str!("../../page/page.js");
 const ELEMENTS: &str = include_str!("../../page/elements.js");
 
-/// Maximum number of upload origins in the policy, besides the page's own. It must fit the header buffers of proxies.
+/// Maximum number of upload origins in the Content-Security-Policy, so that the header fits the buffers of proxies.
 const MAX_UPLOAD_ORIGINS: usize = 16;
 
-/// The parts of the page that depend on the configuration.
+/// The parts of the bundled web client's page that depend on the configuration.
 #[derive(Debug)]
 pub(super) struct Page {
     /// The Content-Security-Policy: the page reaches only this server and its upload URLs.
@@ -27,7 +27,7 @@ pub(super) struct Page {
     script: String,
 }
 
-/// Where each file is in the archive.
+/// The contents of each file in the converse.js archive, by path.
 static FILES: LazyLock<HashMap<String, &'static [u8]>> = LazyLock::new(|| {
     index(CONVERSE).unwrap_or_else(|error| {
         tracing::error!(%error, "cannot read the bundled converse.js archive");
@@ -57,7 +57,7 @@ impl Page {
     }
 }
 
-/// The origin of a URL as browsers write it, if a policy can name it.
+/// The origin of a URL as browsers write it; `None` if a Content-Security-Policy cannot contain it.
 fn origin(url: &str) -> Option<String> {
     let origin = reqwest::Url::parse(url).ok()?.origin();
     let origin = origin.is_tuple().then(|| origin.ascii_serialization())?;

@@ -31,7 +31,7 @@ pub trait Streams: Send + Sync {
     fn is_short_of_memory(&self) -> bool;
 }
 
-/// Permit for an admitted client to open one stream.
+/// The connection slot of an admitted client, which lets it open one XMPP stream.
 pub trait StreamPermit: Send {
     /// Opens an in-memory pipe that carries a TCP-style stream.
     fn pipe(self: Box<Self>) -> Result<DuplexStream, NotAdmitted>;
@@ -43,11 +43,11 @@ pub trait StreamPermit: Send {
 /// A connection that was upgraded from HTTP.
 #[derive(Debug)]
 pub struct Upgraded {
-    /// Its socket, which belongs to no event loop.
+    /// The TCP socket, which is not registered with any runtime.
     pub socket: TcpStream,
-    /// Its TLS session, if it has one.
+    /// The TLS session, if the connection is encrypted.
     pub tls: Option<TlsSession>,
-    /// The message framing around its stream.
+    /// The WebSocket framing around the XMPP stream.
     pub subprotocol: Box<dyn Subprotocol>,
 }
 

@@ -8,10 +8,11 @@ use rookery_xml::{Element, Limits, StreamNamespaces, XmlError, escape_attribute,
 /// The namespace of `<open/>` and `<close/>`.
 pub(super) const FRAMING: &str = "urn:ietf:params:xml:ns:xmpp-framing";
 
-/// The end of a stream.
+/// The closing tag of a TCP-style XML stream.
 pub(super) const END: &[u8] = b"</stream:stream>";
 
-/// Loose limits for parsing the server's output, which its input limits already bound.
+/// Limits for parsing the server's own output. They can be loose, because the server limited the stanzas when it
+/// received them.
 const OUTPUT_LIMITS: Limits = Limits {
     max_stanza_bytes: usize::MAX,
     max_depth: 1024,
@@ -27,13 +28,13 @@ pub(super) struct ServerOutput(Framing);
 /// A frame of the server's output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum OutputFrame {
-    /// The header of its stream: local name, namespace and value of each attribute.
+    /// The server's stream header: local name, namespace and value of each attribute.
     Open(Vec<(String, String, String)>),
     /// A first-level element with its own namespace declarations.
     Element(Vec<u8>),
     /// A whitespace keepalive.
     Space,
-    /// The end of its stream.
+    /// The end of the server's stream.
     End,
 }
 
@@ -64,7 +65,7 @@ impl ServerOutput {
         self.0.push(bytes);
     }
 
-    /// The next piece, if it is complete.
+    /// Returns the next frame of the server's output, if it is complete.
     pub(super) fn next(&mut self) -> Result<Option<OutputFrame>, XmlError> {
         Ok(match self.0.next_frame()? {
             None => None,
@@ -144,7 +145,8 @@ impl Message {
         };
         match local {
             "close" if element.namespace() == FRAMING => Self::Close,
-            // §3.3.2: in any other namespace it is refused, as a header with a wrong one is.
+            // §3.3.2: an `<open/>` in another namespace becomes a header in that namespace, which the stream then
+            // rejects.
             "open" => Self::Open(header(&element)),
             _ => Self::Element,
         }
@@ -173,7 +175,7 @@ pub(super) fn header(open: &Element) -> Vec<u8> {
     header_with(stream, attributes)
 }
 
-/// The header of a stream with these attributes: local name, namespace, value.
+/// Serialises a stream header. Each attribute is a local name, a namespace and a value.
 pub(super) fn header_with<'a>(
     stream: &str,
     attributes: impl Iterator<Item = (&'a str, &'a str, &'a str)>,

@@ -70,7 +70,7 @@ impl WebSocket {
                 Ok(())
             }
             Frame::Pong(_) => Ok(()),
-            // §3.2.
+            // RFC 7395 §3.2 allows only text messages.
             Frame::Binary(_) | Frame::Continuation(Item::FirstBinary(_)) => {
                 Err(CloseCode::Unsupported)
             }
@@ -87,7 +87,7 @@ impl WebSocket {
         Ok(())
     }
 
-    /// Passes on a message of the client (§3.3.3).
+    /// Appends a client's complete WebSocket message to the XML stream (RFC 7395 §3.3.3).
     fn receive_message(&mut self, message: &[u8], stream: &mut BytesMut) -> Result<(), CloseCode> {
         let text = std::str::from_utf8(message).map_err(|_| CloseCode::Invalid)?;
         match Message::read(text) {
@@ -129,7 +129,7 @@ impl WebSocket {
                     text(open)
                 }
                 Ok(Some(OutputFrame::Element(element))) => text(element),
-                // §3.8: white space is not allowed here.
+                // RFC 7395 §3.8 forbids whitespace keepalives, so send a WebSocket ping instead.
                 Ok(Some(OutputFrame::Space)) => Out::Ping(Bytes::new()),
                 Ok(Some(OutputFrame::End)) => {
                     Out::Text(format!("<close xmlns='{FRAMING}'/>").into())

@@ -22,13 +22,14 @@ const READ_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Body {
     /// The `<body/>` element.
     pub(super) bytes: Bytes,
-    /// Held by a body that is larger than `stream.max_bytes_before_auth`.
+    /// Counts a body larger than `stream.max_bytes_before_auth` against the per-address and total limits of large
+    /// bodies.
     _permits: Option<[Permit; 2]>,
 }
 
 /// Why a body was not read.
 pub(super) enum BodyError {
-    /// It is too large, too slow or incomplete.
+    /// The body is too large, arrived too slowly, or is incomplete.
     Invalid,
     /// Too many large bodies are in progress.
     Overloaded,
@@ -69,7 +70,8 @@ async fn collect(
             return Err(too_large());
         }
         if bytes.len() > max_before_auth && permits.is_none() {
-            // Only the session's own node knows whether it has logged in. The permits bound the rest.
+            // Only the session's own node knows whether it has logged in. So a large body for another node is
+            // accepted, and only the limits on concurrent large bodies apply.
             let is_allowed = session_id(&bytes).is_some_and(|sid| {
                 other_node(clients, &sid).is_some() || clients.bosh.is_authenticated(&sid)
             });

@@ -37,7 +37,8 @@ const MAX_QUEUED_REQUESTS: usize = 8;
 /// Size limit of a request, which can hold several stanzas, as a multiple of the stanza limit.
 const STANZAS_PER_REQUEST: usize = 4;
 
-/// The largest request that is kept out of order before login. A parsed element takes many times its size.
+/// Size limit of an out-of-order request that is buffered before login. It is low because a parsed element takes many
+/// times its size in memory.
 const MAX_EARLY_BYTES_BEFORE_AUTH: usize = 4096;
 
 /// How long a forwarded request keeps running after its client has disconnected, counted from its arrival. It must
@@ -64,7 +65,7 @@ pub(super) struct Sessions {
     limits: Settings<WebLimits>,
 }
 
-/// The entry of a session.
+/// The request queue and login state of a running BOSH session.
 #[derive(Clone, Debug)]
 struct Handle {
     requests: mpsc::Sender<QueuedRequest>,
@@ -81,7 +82,7 @@ struct SessionTask {
     answers: HashMap<u64, oneshot::Sender<Vec<u8>>>,
 }
 
-/// Answers a request (§3).
+/// Handles a BOSH request: creates a session or passes the request to an existing one (XEP-0124 §3).
 pub(super) async fn bind(
     clients: web::Data<HttpContext>,
     request: HttpRequest,
@@ -110,7 +111,7 @@ pub(super) async fn bind(
     let is_unknown = answered == Condition::ItemNotFound.body();
     let mut response = answer(answered);
     if is_unknown {
-        // An invented `sid` must not lift the limits of an unauthenticated connection.
+        // Close the connection: an invented `sid` must not lift the limits of an unauthenticated connection.
         let head = response.head_mut();
         head.set_connection_type(ConnectionType::Close);
     }
@@ -142,7 +143,7 @@ async fn route(
     }
 }
 
-/// The node that has the session with this id, if that is not this one.
+/// The other node that holds the BOSH session `sid`, which starts with the node's id. `None` for a local session.
 fn other_node<'a>(clients: &'a HttpContext, sid: &str) -> Option<(&'a dyn BoshForwarder, u64)> {
     let others = clients.others.as_deref()?;
     let node = u64::from_str_radix(sid.split_once('.')?.0, 16).ok()?;
@@ -168,7 +169,7 @@ fn answer(body: Vec<u8>) -> HttpResponse {
         .body(body)
 }
 
-/// Creates a session (§7).
+/// Creates a BOSH session (XEP-0124 §7).
 async fn begin(
     clients: &web::Data<HttpContext>,
     request: &HttpRequest,
@@ -283,7 +284,7 @@ impl SessionTask {
             let held = held.and_then(|rid| self.answers.get_mut(&rid));
             let abandoned = OptionFuture::from(held.map(oneshot::Sender::closed));
             tokio::select! {
-                // A closed request must be noticed before a stanza is put into its answer.
+                // Check for an abandoned request first, so that no stanza is put into a response that nobody reads.
                 biased;
                 Some(()) = abandoned => self.session.abandon_oldest(now(), &mut effects),
                 () = sleep_until(self.session.deadline()) => self.session.tick(now(), &mut effects),
@@ -350,7 +351,7 @@ impl SessionTask {
         }
     }
 
-    /// Executes the session's effects. Returns `false` when the session has ended.
+    /// Executes the actions that the BOSH state machine requested. Returns `false` when the session has ended.
     async fn execute_effects(&mut self, effects: Vec<Effect>) -> bool {
         for effect in effects {
             match effect {

@@ -13,7 +13,7 @@ use super::super::translation::{END, OutputFrame, header_with, write_attributes}
 
 /// The namespace of `<body/>`.
 pub(super) const BODY: &str = "http://jabber.org/protocol/httpbind";
-/// The namespace of what XMPP adds to it (XEP-0206).
+/// The namespace of the attributes that XMPP over BOSH adds to `<body/>` (XEP-0206).
 const XBOSH: &str = "urn:xmpp:xbosh";
 
 /// Upper bound for the client's `wait`: how long a request is held.
@@ -29,23 +29,23 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// The largest `rid`: JavaScript's maximum safe integer.
 const MAX_RID: u64 = (1 << 53) - 1;
 
-/// An action for the session's task.
+/// An action that the BOSH state machine asks its task to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
-    /// Write this to the server.
+    /// Write these bytes to the server's XMPP stream.
     Write(Vec<u8>),
     /// The client opens a new stream.
     Restart,
     /// Send this response to the request with this `rid`.
     Answer(u64, Vec<u8>),
-    /// The session is over.
+    /// End the BOSH session.
     End,
 }
 
-/// Why a session ends (§17.2).
+/// Why a BOSH session ends (XEP-0124 §17.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Condition {
-    /// The client has ended it.
+    /// The session ends normally, without an error condition.
     None,
     BadRequest,
     /// There is no such session, or no such request.
@@ -144,7 +144,7 @@ impl Session {
             is_over: false,
         };
         let mut effects = vec![Effect::Restart, Effect::Write(opening(request))];
-        // §7.1: a session that polls gets its first answer at once, too.
+        // §7.1: a polling session never holds a request, so its creation request is answered at once.
         if hold == 0 || wait.is_zero() {
             session.hold = 0;
             session.answer_first(&mut effects, now);
@@ -159,7 +159,7 @@ impl Session {
         has_place && !self.has_ended
     }
 
-    /// Whether the request with this number waits for an answer.
+    /// Whether the request with this `rid` is being held for a response.
     pub(super) fn holds(&self, rid: u64) -> bool {
         self.held.iter().any(|(held, _)| *held == rid)
     }
@@ -250,7 +250,7 @@ impl Session {
         }
         let pause = request.attribute("pause").and_then(|it| it.parse().ok());
         if let Some(pause) = pause.map(Duration::from_secs) {
-            // §10: the answer has nothing in it.
+            // §10: a pause answers all held requests with empty bodies.
             while !self.held.is_empty() {
                 self.answer(b"", effects, now);
             }
@@ -279,7 +279,7 @@ impl Session {
         }
     }
 
-    /// The server has ended the connection.
+    /// Records that the server has closed the XMPP stream's connection.
     pub(super) fn closed(&mut self) {
         self.has_ended = true;
     }
@@ -305,7 +305,7 @@ impl Session {
         }
     }
 
-    /// When [`tick`](Self::tick) has something to do.
+    /// When the next `wait` or inactivity timeout expires, and [`tick`](Self::tick) must be called.
     pub(super) fn deadline(&self) -> Instant {
         match self.held.front() {
             Some((_, since)) => *since + self.wait,
@@ -319,7 +319,7 @@ impl Session {
             return;
         }
         if self.held.is_empty() {
-            // §10: the client is gone. Its stream has not ended, and may be resumed.
+            // §10: the client is gone. Disconnect without closing the XMPP stream, so that it can be resumed.
             self.is_over = true;
             return effects.push(Effect::End);
         }
@@ -402,7 +402,7 @@ fn opening(request: &Element) -> Vec<u8> {
     header_with(ns::STREAM, attributes.into_iter().flatten())
 }
 
-/// A `<body/>` with these attributes: local name, namespace, value.
+/// Serialises a `<body/>` element. Each attribute is a local name, a namespace and a value.
 fn body(attributes: &[(String, &'static str, String)], end: &str, payload: &[u8]) -> Vec<u8> {
     let mut out = format!("<body xmlns='{BODY}'").into_bytes();
     let own = attributes
