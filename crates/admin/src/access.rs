@@ -43,7 +43,7 @@ pub struct Token {
     pub sha256: String,
 }
 
-/// An authenticated caller.
+/// An authenticated caller of the administration API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Actor {
     /// The caller's name in the log.
@@ -54,7 +54,7 @@ pub struct Actor {
     pub from: Option<IpAddr>,
 }
 
-/// The configured tokens.
+/// The bearer tokens that are configured for the administration API.
 #[derive(Clone, Debug, Default)]
 pub struct Tokens {
     known: Vec<([u8; 32], Token)>,
@@ -63,7 +63,7 @@ pub struct Tokens {
 /// An invalid token entry in the configuration, with its zero-based index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It has no name.
+    /// The token entry has no name.
     #[error("admin.token.{0}.name is missing; it identifies the caller in the log")]
     Name(usize),
     /// The hash is malformed.
@@ -103,7 +103,7 @@ impl Method {
         }
     }
 
-    /// Whether it changes anything.
+    /// Whether the operation changes the server's state.
     pub(crate) fn changes(self) -> bool {
         !matches!(
             self,
@@ -122,7 +122,8 @@ impl Method {
 // === impl Actor ===
 
 impl Actor {
-    /// The server's own Unix user, who has full access to its files anyway.
+    /// The caller on the local socket: the server's own Unix user. It gets the `admin` role, since it can access all
+    /// of the server's files anyway.
     pub fn local() -> Self {
         Self {
             name: "local".to_owned(),

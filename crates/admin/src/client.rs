@@ -12,7 +12,7 @@ use crate::request::{Request, Response};
 /// Timeout of one request. The slowest is an import of many accounts.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A connection to a running server.
+/// A connection to the administration socket of a running server.
 #[derive(Debug)]
 pub struct Client {
     path: PathBuf,
@@ -43,7 +43,7 @@ pub enum ClientError {
     /// The connection failed.
     #[error("the administration socket {} failed: {source}", path.display())]
     Io {
-        /// The socket.
+        /// The path of the socket.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,

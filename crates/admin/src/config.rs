@@ -15,6 +15,6 @@ pub struct Config {
     /// The socket; only the server's own user, and root, can use it. A path has at most 107 bytes.
     /// Absent: `admin.sock` in `data_dir`.
     pub socket: Option<PathBuf>,
-    /// The tokens.
+    /// The bearer tokens that the administration API accepts.
     pub token: Vec<Token>,
 }

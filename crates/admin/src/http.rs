@@ -1,5 +1,5 @@
-//! HTTP mapping of requests and responses: `GET /admin/v1/OPERATION?FIELD=...` for those that only read,
-//! `POST /admin/v1/OPERATION` with the fields as a JSON object for those that change something.
+//! HTTP mapping of requests and responses: `GET /admin/v1/OPERATION?FIELD=...` for read-only operations, and `POST
+//! /admin/v1/OPERATION` with the fields as a JSON object for mutating ones.
 
 use rookery_telemetry::Label;
 use serde_json::{Map, Value};
@@ -14,7 +14,7 @@ pub const PATH: &str = "/admin/v1/";
 /// Maximum body size. It fits the largest import with passwords of the maximum length.
 pub const MAX_BODY_BYTES: usize = 4 << 20;
 
-/// An operation, by the name in its path.
+/// An administration operation, identified by the name in its URL path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation(pub(crate) Method);
 
@@ -26,22 +26,22 @@ pub struct InvalidRequest(#[from] serde_json::Error);
 // === impl Operation ===
 
 impl Operation {
-    /// All operations.
+    /// All operations of the administration API.
     pub fn all() -> impl Iterator<Item = Self> {
         Method::VALUES.iter().copied().map(Self)
     }
 
-    /// The operation of this name.
+    /// Finds the operation with this name.
     pub fn named(name: &str) -> Option<Self> {
         Self::all().find(|operation| operation.name() == name)
     }
 
-    /// Its name.
+    /// The operation's name, as used in its URL path.
     pub fn name(self) -> &'static str {
         self.0.value()
     }
 
-    /// Whether it changes something: `POST`, else `GET`.
+    /// Whether the operation changes the server's state. Such operations use `POST`, and the others `GET`.
     pub fn changes(self) -> bool {
         self.0.changes()
     }
@@ -51,10 +51,10 @@ impl Operation {
         self.0.role()
     }
 
-    /// The request with these fields.
+    /// Builds this operation's request from its JSON fields.
     ///
     /// # Errors
-    /// When they are not those of this operation.
+    /// When the fields do not match the operation.
     pub fn request(self, mut fields: Map<String, Value>) -> Result<Request, InvalidRequest> {
         let name = Value::String(self.name().to_owned());
         fields.insert("operation".to_owned(), name);
@@ -65,7 +65,7 @@ impl Operation {
 // === impl Request ===
 
 impl Request {
-    /// The operation, and the fields that are set.
+    /// Splits the request into its operation and its non-null JSON fields.
     ///
     /// # Errors
     /// Never, for the existing request types.

@@ -5,7 +5,7 @@ use rookery_telemetry::{CounterFamily2, Registry, label};
 use crate::request::{Request, Response};
 
 label! {
-    /// The operation. These names are also used in request paths.
+    /// An administration operation, as a metric label. These names are also used in request paths.
     pub(crate) enum Method("method") {
         /// Create an account.
         AddUser = "add_user",
@@ -13,17 +13,17 @@ label! {
         DeleteUser = "delete_user",
         /// Change a password.
         SetPassword = "set_password",
-        /// Whether there is an account.
+        /// Check whether an account exists.
         UserExists = "user_exists",
-        /// The hosts.
+        /// List the served hosts.
         ListHosts = "list_hosts",
-        /// The accounts of a host.
+        /// List the accounts of a host.
         ListUsers = "list_users",
         /// Create many accounts.
         ImportUsers = "import_users",
-        /// The rooms.
+        /// List the rooms.
         ListRooms = "list_rooms",
-        /// A room.
+        /// Show a room.
         ShowRoom = "show_room",
         /// Create a room.
         CreateRoom = "create_room",
@@ -39,7 +39,7 @@ label! {
         CloseStreams = "close_streams",
         /// Compare the running settings with the file.
         CompareSettings = "compare_settings",
-        /// Cluster status.
+        /// Show the cluster status.
         ClusterStatus = "cluster_status",
         /// Drain a node.
         DrainNode = "drain_node",
@@ -57,16 +57,16 @@ label! {
 label! {
     /// The outcome of a request.
     pub(crate) enum Code("code") {
-        /// It was done.
+        /// The operation succeeded.
         Ok = "ok",
-        /// It was refused.
+        /// The operation was refused, forbidden or not confirmed.
         Refused = "refused",
-        /// It failed.
+        /// The operation failed; a retry may succeed.
         Failed = "failed",
     }
 }
 
-/// The metrics of this crate.
+/// The metrics of administration requests.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     requests: CounterFamily2<Method, Code>,

@@ -26,7 +26,7 @@ pub trait Sessions: Send + Sync + fmt::Debug {
     async fn send(&self, stanzas: Vec<Stanza>);
 }
 
-/// Everything that an operator can do. Cheap to clone.
+/// Executes administration requests on accounts, rooms, federation, settings and the cluster. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Operations {
     accounts: Accounts,
@@ -181,14 +181,16 @@ impl Operations {
 
     async fn delete(&self, jid: &str) -> Result<(), AccountError> {
         let account = BareJid::parse(jid)?;
-        // First, while the account's home still knows which contacts need unavailable presence.
+        // End the sessions before deleting, while the account's home still knows which contacts need unavailable
+        // presence.
         self.end_sessions(&account).await;
         let farewells = self.accounts.farewells(&account).await?;
         let deleted = self.accounts.delete(jid).await;
         if let (Ok(_), Some(sessions)) = (&deleted, &self.sessions) {
             sessions.send(farewells).await;
         }
-        // Also if it was already deleted: the server may have stopped before all contacts were updated.
+        // End the sessions again, even if the account was already deleted: an earlier deletion may have been
+        // interrupted before all contacts were updated.
         self.end_sessions(&account).await;
         deleted.map(drop)
     }

@@ -10,10 +10,11 @@ use crate::rooms::Room;
 use crate::settings::Difference;
 use crate::streams::Stream;
 
-/// The most accounts in one [`Request::ImportUsers`] and in one [`Response::Users`].
+/// The maximum number of accounts in one [`Request::ImportUsers`] and in one [`Response::Users`].
 pub const MAX_USERS_PER_BATCH: usize = 512;
 
-/// A request. Each description appears in the OpenAPI document and ends with the kind of response on success.
+/// An administration request. Each variant's description appears in the OpenAPI document, and ends with the kind of
+/// response on success.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "operation", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Request {
@@ -21,28 +22,28 @@ pub enum Request {
     AddUser(NewUser),
     /// Removes an account and all that is stored for it, and ends its sessions: `done`.
     DeleteUser {
-        /// The account.
+        /// The JID of the account to delete.
         jid: String,
     },
     /// Changes a password and ends the account's sessions: `done`.
     SetPassword(NewUser),
     /// Checks whether an account exists: `exists`.
     UserExists {
-        /// The account.
+        /// The JID of the account to look up.
         jid: String,
     },
     /// Lists the served hosts: `hosts`.
     ListHosts,
     /// Lists the accounts of a host in order, at most 512: `users`.
     ListUsers {
-        /// The host.
+        /// The domain whose accounts are listed.
         host: String,
         /// Start after this localpart; if absent, from the beginning.
         after: Option<String>,
     },
     /// Creates up to 512 accounts: `imported`.
     ImportUsers {
-        /// The accounts.
+        /// The accounts to create, with their passwords.
         users: Vec<NewUser>,
     },
     /// Lists rooms in order, at most 512: `rooms`.
@@ -52,39 +53,39 @@ pub enum Request {
     },
     /// Shows a room with its occupants and affiliations: `room`.
     ShowRoom {
-        /// The room.
+        /// The JID of the room to show.
         jid: String,
     },
     /// Creates a persistent room: `done`.
     CreateRoom {
-        /// The room.
+        /// The JID of the new room.
         jid: String,
-        /// The account that owns it.
+        /// The JID of the account that owns the room.
         owner: String,
-        /// Its display name.
+        /// The room's display name.
         name: Option<String>,
     },
     /// Removes all occupants, then the room and its archive: `done`.
     DestroyRoom {
-        /// The room.
+        /// The JID of the room to destroy.
         jid: String,
         /// The reason, which is sent to the occupants.
         reason: Option<String>,
     },
     /// Sets an account's affiliation with a room: `done`.
     SetAffiliation {
-        /// The room.
+        /// The JID of the room.
         jid: String,
-        /// The account.
+        /// The JID of the account whose affiliation changes.
         user: String,
-        /// `owner`, `admin`, `member`, `outcast`, or `none`.
+        /// The new affiliation: `owner`, `admin`, `member`, `outcast`, or `none`.
         affiliation: String,
     },
     /// Erases all of an account's messages in a room, and notifies the occupants: `erased`.
     EraseMessages {
-        /// The room.
+        /// The JID of the room.
         jid: String,
-        /// The account.
+        /// The JID of the account whose messages are erased.
         user: String,
     },
     /// Lists this node's server-to-server streams, ordered by domain, at most 512: `streams`.
@@ -95,7 +96,7 @@ pub enum Request {
     /// Closes this node's streams with a remote server once their queues are sent, and allows a new attempt if it
     /// was unreachable: `closed`.
     CloseStreams {
-        /// Its domain.
+        /// The remote server's domain.
         domain: String,
     },
     /// Compares the running settings with the configuration file: `settings`.
@@ -105,12 +106,12 @@ pub enum Request {
     /// Drains a node, which stops accepting work and moves its sessions to other nodes: `done` once started.
     /// `cluster_status` shows the remaining sessions.
     DrainNode {
-        /// The node.
+        /// The id of the node to drain.
         node: u64,
     },
     /// Returns a drained node to service: `done`.
     UndrainNode {
-        /// The node.
+        /// The id of the drained node.
         node: u64,
     },
     /// Moves sessions from overloaded nodes to the others: `done` once started. `cluster_status` shows how many
@@ -123,7 +124,7 @@ pub enum Request {
     },
     /// Permanently removes a node, which must be drained or down: `done`.
     RemoveNode {
-        /// The node.
+        /// The id of the node to remove.
         node: u64,
         /// Confirms the removal. Without it, the response only describes the consequences: `unconfirmed`.
         #[serde(default)]
@@ -140,9 +141,9 @@ pub enum Request {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewUser {
-    /// The account's address.
+    /// The account's JID.
     pub jid: String,
-    /// Its password.
+    /// The account's password.
     pub password: Secret,
 }
 
@@ -151,84 +152,84 @@ pub struct NewUser {
 #[serde(transparent)]
 pub struct Secret(pub String);
 
-/// A response.
+/// The response to an administration request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "answer", rename_all = "snake_case", deny_unknown_fields)]
 pub enum Response {
-    /// It was done.
+    /// The operation succeeded.
     Done,
     /// Whether the account exists.
     Exists {
-        /// It does.
+        /// True if the account exists.
         exists: bool,
     },
     /// The hosts that are served.
     Hosts {
-        /// Their names in order.
+        /// The hosts' domain names, in order.
         hosts: Vec<String>,
     },
-    /// Accounts; fewer than 512 means that there are no more.
+    /// A page of accounts; fewer than 512 means that it is the last page.
     Users {
-        /// Their addresses in order.
+        /// The accounts' JIDs, in order.
         users: Vec<String>,
     },
-    /// The result for each account, in order: null if it was created, else the reason.
+    /// The result of an import.
     Imported {
-        /// The reasons.
+        /// For each account, in order: null if it was created, else the reason why it was not.
         refused: Vec<Option<String>>,
     },
-    /// Rooms; fewer than 512 means that there are no more.
+    /// A page of rooms; fewer than 512 means that it is the last page.
     Rooms {
-        /// Their addresses in order.
+        /// The rooms' JIDs, in order.
         rooms: Vec<String>,
     },
-    /// A room.
+    /// The details of a room.
     Room(Room),
     /// Messages were erased.
     Erased {
-        /// How many messages.
+        /// The number of erased messages.
         messages: usize,
     },
     /// Server-to-server streams.
     Streams {
-        /// In the order of their domains.
+        /// The streams, ordered by remote domain.
         streams: Vec<Stream>,
     },
     /// Streams are being closed.
     Closed {
-        /// How many streams.
+        /// The number of streams that are being closed.
         streams: usize,
     },
-    /// Settings.
+    /// The comparison of the running settings with the configuration file.
     Settings {
-        /// Those that differ, in the order of their keys.
+        /// The settings that differ, ordered by key.
         differences: Vec<Difference>,
     },
-    /// The cluster.
+    /// The cluster status.
     Cluster(Cluster),
     /// The current leader.
     Leader {
-        /// The node.
+        /// The id of the Raft leader.
         node: u64,
     },
-    /// Not done, because it is irreversible: repeat the request with `confirmed`.
+    /// The operation was not executed, because it is irreversible: repeat the request with `confirmed`.
     Unconfirmed {
         /// The consequences of confirming.
         consequence: String,
     },
-    /// Not done, because the caller lacks permission.
+    /// The operation was not executed, because the caller lacks permission.
     Forbidden {
         /// The missing permission.
         reason: String,
     },
-    /// Not done, because it is not allowed or not needed. A retry will not help.
+    /// The operation was not executed, because it is not allowed or not needed. A retry will not help.
     Refused {
-        /// Why, and what to do.
+        /// Why the operation was refused, and what to do.
         reason: String,
     },
-    /// It could not be done; it may be possible later.
+    /// The operation failed; a retry may succeed.
     Failed {
-        /// Why, and what to do.
+        /// Why the operation failed, and what to do.
         reason: String,
     },
 }
@@ -236,7 +237,7 @@ pub enum Response {
 // === impl Request ===
 
 impl Request {
-    /// The target of the request, for the log.
+    /// The account, room, domain or node that the request is about, for the log line.
     pub(crate) fn subject(&self) -> String {
         match self {
             Self::AddUser(user) | Self::SetPassword(user) => user.jid.clone(),

@@ -8,16 +8,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::request::{Request, Response};
 
-/// The most rooms in one [`Response::Rooms`].
+/// The maximum number of rooms in one [`Response::Rooms`].
 pub const MAX_ROOMS_PER_PAGE: usize = 512;
 
 /// Administration of the rooms of a server or cluster. Errors carry a reason for the caller.
 #[async_trait]
 pub trait Rooms: Send + Sync + fmt::Debug {
-    /// Rooms in order, at most 512, those after `after`.
+    /// Lists the JIDs of up to 512 rooms in order, starting after the room `after`.
     async fn list(&self, after: Option<&str>) -> Result<Vec<String>, RoomError>;
 
-    /// A room.
+    /// Returns a room's settings, occupants and affiliations.
     async fn show(&self, room: &str) -> Result<Room, RoomError>;
 
     /// Creates a persistent room.
@@ -36,33 +36,33 @@ pub trait Rooms: Send + Sync + fmt::Debug {
 /// Why a room operation failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoomError {
-    /// Permanent: it is not allowed or not needed.
+    /// The operation is not allowed or not needed; a retry will not help.
     Permanent(String),
-    /// It may be possible later.
+    /// The operation failed; a retry may succeed.
     Temporary(String),
 }
 
-/// A room.
+/// A room with its settings, occupants and affiliations.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Room {
-    /// Its address.
+    /// The room's JID.
     pub jid: String,
-    /// Its display name.
+    /// The room's display name.
     pub name: String,
-    /// Its description.
+    /// The room's description.
     pub description: String,
-    /// Its enabled options: `public`, `persistent`, `members_only`, `moderated`, `password`, `non_anonymous`.
+    /// The room's enabled options: `public`, `persistent`, `members_only`, `moderated`, `password`, `non_anonymous`.
     pub settings: Vec<String>,
-    /// Its occupants.
+    /// The room's current occupants.
     pub occupants: Vec<Occupant>,
-    /// Its affiliations, including bans.
+    /// The room's affiliations, including bans.
     pub affiliations: Vec<Affiliation>,
 }
 
 /// A room occupant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Occupant {
-    /// The nickname.
+    /// The occupant's nickname in the room.
     pub nick: String,
     /// The full JID of one of the occupant's clients.
     pub jid: String,
@@ -73,13 +73,13 @@ pub struct Occupant {
 /// An account's affiliation with a room.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Affiliation {
-    /// The account.
+    /// The account's JID.
     pub jid: String,
-    /// `owner`, `admin`, `member` or `outcast`.
+    /// The account's affiliation: `owner`, `admin`, `member` or `outcast`.
     pub affiliation: String,
 }
 
-/// Carries out a request about rooms.
+/// Executes a request about rooms.
 pub(crate) async fn execute(rooms: &dyn Rooms, request: Request) -> Response {
     let done = match request {
         Request::ListRooms { after } => {
@@ -106,7 +106,7 @@ pub(crate) async fn execute(rooms: &dyn Rooms, request: Request) -> Response {
             let erased = rooms.erase(&jid, &user).await;
             erased.map(|messages| Response::Erased { messages })
         }
-        _ => Err(RoomError::Permanent("this is not about a room".to_owned())),
+        _ => Err(RoomError::Permanent("not a room operation".to_owned())),
     };
     done.unwrap_or_else(|refused| match refused {
         RoomError::Permanent(reason) => Response::Refused { reason },

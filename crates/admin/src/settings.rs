@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Access to a server's settings.
+/// Compares a server's running settings with its configuration file.
 #[async_trait]
 pub trait Configuration: Send + Sync + fmt::Debug {
     /// Lists the settings whose running value differs from the file.

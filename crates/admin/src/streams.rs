@@ -5,7 +5,7 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The most streams in one [`Response::Streams`](crate::Response::Streams).
+/// The maximum number of streams in one [`Response::Streams`](crate::Response::Streams).
 pub const MAX_LISTED_STREAMS: usize = 512;
 
 /// Administration of server-to-server streams.
@@ -24,7 +24,7 @@ pub struct Stream {
     pub domain: Option<String>,
     /// The local domain.
     pub host: Option<String>,
-    /// `in` carries the remote server's stanzas, `out` ours.
+    /// `in` if the stream carries the remote server's stanzas, `out` if it carries this server's.
     pub direction: Direction,
     /// The remote address; absent while it is being resolved.
     pub address: Option<String>,
@@ -38,8 +38,8 @@ pub struct Stream {
 )]
 #[serde(rename_all = "snake_case")]
 pub enum Direction {
-    /// Inbound.
+    /// The stream carries stanzas from the remote server.
     In,
-    /// Outbound.
+    /// The stream carries stanzas to the remote server.
     Out,
 }

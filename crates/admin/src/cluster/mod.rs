@@ -25,7 +25,8 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// Returns a drained node to service.
     async fn undrain(&self, node: u64) -> Result<(), String>;
 
-    /// Makes an overloaded node move sessions to others: `rate` per second, and only those `min_age` seconds old.
+    /// Makes an overloaded node move `rate` sessions per second to other nodes. Only sessions at least `min_age`
+    /// seconds old move.
     async fn rebalance(&self, node: u64, rate: u32, min_age: u32) -> Result<(), String>;
 
     /// Removes a node from the cluster.
@@ -60,20 +61,20 @@ pub struct Cluster {
 pub struct Node {
     /// The node id, which is never reused.
     pub id: u64,
-    /// The address at which other nodes reach it.
+    /// The address at which other nodes reach this node.
     pub address: String,
-    /// Its state.
+    /// The node's lifecycle state.
     pub state: State,
-    /// The readiness gates that keep it from serving.
+    /// The closed readiness gates that keep the node from serving.
     #[serde(default)]
     pub shut: Vec<String>,
-    /// Whether it is a Raft voter; the other nodes are learners.
+    /// Whether the node is a Raft voter; the other nodes are learners.
     pub votes: bool,
-    /// The last Raft index applied to its routing table; absent if it does not respond.
+    /// The last Raft index applied to the node's routing table; absent if the node does not respond.
     pub applied: Option<u64>,
-    /// How many sessions it has.
+    /// How many sessions the node has.
     pub sessions: u64,
-    /// How many of them are scheduled to move to other nodes by rebalancing.
+    /// How many of the node's sessions rebalancing has scheduled to move to other nodes.
     #[serde(default)]
     pub leaving: u64,
 }
@@ -82,34 +83,34 @@ pub struct Node {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
-    /// It has just started.
+    /// The node has just started and does not serve clients yet.
     Joining,
-    /// It serves clients.
+    /// The node serves clients.
     Serving,
-    /// It has started, and a readiness gate is shut: it has no lease, no store or no valid certificate.
+    /// The node has started, but a readiness gate is closed: it has no lease, no store or no valid certificate.
     NotReady,
-    /// It accepts no new work.
+    /// The node is draining and accepts no new work.
     Draining,
-    /// It does not answer. If that lasts, the others take over from it.
+    /// The node does not respond. If that lasts, the other nodes take over its work.
     Silent,
-    /// It has stopped, or was declared dead.
+    /// The node has stopped, or was declared dead.
     Down,
 }
 
 // === impl Node ===
 
 impl Node {
-    /// Whether it answers.
+    /// Whether the node responded to the status request.
     pub fn answers(&self) -> bool {
         self.applied.is_some()
     }
 
-    /// Whether clients can use it.
+    /// Whether clients can use the node.
     pub fn serves(&self) -> bool {
         self.state == State::Serving && self.answers()
     }
 
-    /// Whether it is down or unresponsive.
+    /// Whether the node is down or unresponsive.
     pub fn is_gone(&self) -> bool {
         self.state == State::Down || !self.answers()
     }

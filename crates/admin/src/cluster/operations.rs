@@ -6,7 +6,7 @@ use crate::request::{Request, Response};
 /// How many times a leadership transfer is attempted.
 const MAX_TRANSFER_ATTEMPTS: usize = 5;
 
-/// Carries out a request that is about the cluster.
+/// Executes a cluster request, after checking it against a fresh snapshot of the cluster.
 pub(crate) async fn execute(nodes: &dyn Nodes, request: Request) -> Response {
     let cluster = nodes.look().await;
     match request {
@@ -59,7 +59,7 @@ async fn remove(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), S
     nodes.remove(node).await
 }
 
-/// Drains a node, and transfers leadership if it leads. The only voter stays leader.
+/// Drains a node, and transfers leadership if it leads. If it is the only voter, it stays leader.
 async fn drain(nodes: &dyn Nodes, cluster: &Cluster, node: u64) -> Result<(), String> {
     nodes.drain(node).await?;
     match cluster.successor(None) {

@@ -13,12 +13,12 @@ impl Cluster {
         self.nodes.iter().find(|node| node.id == id)
     }
 
-    /// How many voters there are, and how many of them answer.
+    /// The number of voters, and the number of voters that respond.
     pub fn voters(&self) -> (usize, usize) {
         count(&self.nodes, None)
     }
 
-    /// Whether a majority of the voters answers, so that the cluster can decide.
+    /// Whether a majority of the voters responds, so that the cluster can commit changes.
     pub fn has_quorum(&self) -> bool {
         spare(self.voters()).is_some()
     }
@@ -31,7 +31,8 @@ impl Cluster {
             .count()
     }
 
-    /// How many serving voters there are beyond a majority; `None` if they are not a majority.
+    /// How many serving voters can be lost without losing the majority; `None` if the serving voters are not a
+    /// majority.
     pub fn spare(&self) -> Option<usize> {
         spare((self.voters().0, self.serving_voters()))
     }
@@ -126,7 +127,7 @@ impl Cluster {
     /// Checks that a node can be drained.
     ///
     /// # Errors
-    /// The reason.
+    /// Why the node cannot be drained.
     pub fn may_drain(&self, id: u64) -> Result<(), String> {
         let node = self.known(id)?;
         self.can_decide()?;
@@ -162,7 +163,7 @@ impl Cluster {
     /// Checks that a node can be undrained.
     ///
     /// # Errors
-    /// The reason.
+    /// Why the node cannot be undrained.
     pub fn may_undrain(&self, id: u64) -> Result<(), String> {
         let node = self.known(id)?;
         self.can_decide()?;
@@ -274,7 +275,7 @@ impl Cluster {
         ))
     }
 
-    /// Whether any node but this one serves.
+    /// Whether any node other than `except` serves clients.
     fn serving(&self, except: Option<u64>) -> bool {
         self.nodes
             .iter()
