@@ -44,7 +44,7 @@ pub(crate) struct MetricInfo {
     pub(crate) help: &'static str,
 }
 
-/// The metrics as a document.
+/// Renders the metrics reference as Markdown.
 pub(crate) fn metrics_reference() -> Result<String, Failure> {
     let mut text = METRICS_HEAD.to_owned();
     for MetricInfo {
@@ -65,7 +65,7 @@ pub(crate) fn metrics_reference() -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The metrics, one per line.
+/// Lists the metrics as text, one per line.
 pub(crate) fn metrics_text() -> Result<String, Failure> {
     let mut text = String::new();
     for MetricInfo {
@@ -82,7 +82,7 @@ pub(crate) fn metrics_text() -> Result<String, Failure> {
     Ok(text)
 }
 
-/// The metrics as JSON.
+/// Lists the metrics as JSON.
 pub(crate) fn metrics_json() -> Result<String, Failure> {
     let rows = rows()?.into_iter().map(
         |MetricInfo {
@@ -121,7 +121,7 @@ pub(crate) fn support() -> Result<String, Failure> {
     Ok(support::support_table(features()?.specs()))
 }
 
-/// The DOAP file.
+/// The DOAP file (XEP-0453), which lists the supported standards.
 pub(crate) fn doap() -> Result<String, Failure> {
     Ok(support::doap(features()?.specs()))
 }

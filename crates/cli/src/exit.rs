@@ -11,17 +11,17 @@ use rookery_node::StartError;
 /// The exit codes. Scripts rely on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// Done.
+    /// The command succeeded.
     Done = 0,
-    /// Failed; a retry may succeed.
+    /// The command failed; a retry may succeed.
     Failed = 1,
     /// The command line or the configuration is wrong.
     Usage = 2,
-    /// Refused; a retry will not help.
+    /// The command was refused; a retry will not help.
     Refused = 3,
     /// The running server does not answer.
     Silent = 4,
-    /// Partly done.
+    /// The command did only part of its work.
     Partly = 5,
 }
 
@@ -40,10 +40,10 @@ pub enum Failure {
     /// The command line contradicts itself.
     #[error("{0}")]
     Usage(String),
-    /// Refused, by the server or by the rules for accounts.
+    /// The server or the rules for accounts refused the operation.
     #[error("{0}")]
     Refused(String),
-    /// Refused, with an explanation of several lines.
+    /// The operation was refused, with an explanation of several lines.
     #[error("{}", .0.join("\n"))]
     RefusedWithDetails(Vec<String>),
     /// The operation failed; a retry may succeed.
@@ -84,7 +84,8 @@ impl From<Exit> for ExitCode {
 // === impl Failure ===
 
 impl Failure {
-    /// The lines of the error message. A line break in any other failure is data, possibly from a remote server.
+    /// The lines of the error message. Only configuration, start-up and detailed errors span lines; in any other, a
+    /// line break is untrusted data and stays within one line.
     pub(crate) fn lines(&self) -> Vec<String> {
         match self {
             Self::Config(_) | Self::Start(_) => {
@@ -95,7 +96,7 @@ impl Failure {
         }
     }
 
-    /// The exit code.
+    /// The process exit code for this error.
     pub fn exit(&self) -> Exit {
         match self {
             Self::Config(_) | Self::Password(_) | Self::Usage(_) => Exit::Usage,

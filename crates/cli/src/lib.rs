@@ -105,7 +105,7 @@ enum Command {
     Docs(DocsCommand),
     /// Print a shell completion script
     Completions {
-        /// The shell
+        /// The shell to print the script for
         shell: Shell,
     },
     /// Print the manual page

@@ -17,7 +17,7 @@ pub(crate) fn print(line: &str) -> Result<(), Failure> {
     write(&escape_line(line))
 }
 
-/// Prints data as `layout` arranges it. `layout` gets a copy with every string escaped, so all line breaks are its own.
+/// Prints `data` as formatted by `layout`. Strings in `data` are escaped first, so only `layout` can add line breaks.
 pub(crate) fn print_table<T: Serialize + DeserializeOwned>(
     data: &T,
     layout: impl FnOnce(&T) -> String,
@@ -44,7 +44,7 @@ pub(crate) fn replace_line(text: &str) {
     written.unwrap_or_default();
 }
 
-/// Writes to standard output. A closed pipe is no failure.
+/// Writes to standard output. A closed pipe is not an error.
 fn write(text: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {

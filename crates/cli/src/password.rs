@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use crate::exit::Failure;
 use rookery_config::text;
 
-/// The password for `jid`.
+/// Returns the password for `jid`: the `given` one, or else one read from the terminal or standard input.
 pub(crate) fn password(given: Option<String>, jid: &str) -> Result<String, Failure> {
     if let Some(password) = given {
         return Ok(password);

@@ -36,7 +36,8 @@ pub(crate) fn reform(confirmed: Option<&str>, config: &Config) -> Result<(), Fai
     ))
 }
 
-/// Refuses if the running node reports a quorum. A node that is stopped or still joining does not object.
+/// Fails if the running node reports a quorum. Succeeds if the node is stopped or still joining, since it cannot
+/// report one.
 fn is_lost(config: &Config) -> Result<(), Failure> {
     let Some(mut server) = Client::connect(&config.admin_socket())? else {
         return Ok(());

@@ -16,23 +16,23 @@ pub(crate) enum RoomCommand {
     List,
     /// Show a room and its occupants
     Show {
-        /// The room
+        /// The room's JID
         jid: String,
     },
     /// Create a persistent room
     Create {
-        /// The room
+        /// The room's JID
         jid: String,
-        /// The account that owns it
+        /// The account that owns the room
         #[arg(long, value_name = "JID")]
         owner: String,
-        /// Its display name
+        /// The room's display name
         #[arg(long)]
         name: Option<String>,
     },
     /// Remove all occupants, then the room and its archive
     Destroy {
-        /// The room
+        /// The room's JID
         jid: String,
         /// The reason, which is sent to the occupants
         #[arg(long)]
@@ -40,9 +40,9 @@ pub(crate) enum RoomCommand {
     },
     /// List a room's affiliations and bans, or set one account's affiliation
     Affiliations {
-        /// The room
+        /// The room's JID
         jid: String,
-        /// The account
+        /// The JID of the account whose affiliation to set
         #[arg(requires = "affiliation")]
         user: Option<String>,
         /// The new affiliation
@@ -51,9 +51,9 @@ pub(crate) enum RoomCommand {
     },
     /// Erase all of an account's messages in a room
     Erase {
-        /// The room
+        /// The room's JID
         jid: String,
-        /// The account
+        /// The JID of the account whose messages to erase
         user: String,
     },
 }
@@ -61,15 +61,15 @@ pub(crate) enum RoomCommand {
 /// The affiliation argument.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Affiliation {
-    /// May do everything
+    /// Has full control of the room
     Owner,
-    /// May ban, and add members
+    /// May ban users and add members
     Admin,
     /// May enter a members-only room
     Member,
-    /// None
+    /// Has no affiliation with the room
     None,
-    /// Banned
+    /// Is banned from the room
     Outcast,
 }
 

@@ -15,7 +15,7 @@ use rookery_config::Config;
 pub(crate) enum S2sCommand {
     /// List the server-to-server streams of the server or cluster node that runs here
     List {
-        /// Only those with this domain
+        /// List only the streams with this remote domain
         domain: Option<String>,
         #[command(flatten)]
         form: OutputFormat,
@@ -24,7 +24,7 @@ pub(crate) enum S2sCommand {
     ///
     /// The inbound test covers our DNS records, port and certificate, so the server has to be running.
     Check {
-        /// The domain, such as example.org
+        /// The remote domain, such as example.org
         domain: String,
         /// The local host or service domain to test; the first host by default
         #[arg(long, value_name = "DOMAIN")]
@@ -32,7 +32,7 @@ pub(crate) enum S2sCommand {
     },
     /// Close the streams with a domain once their queues are sent. The next stanza reconnects, even after a failure
     Close {
-        /// The domain
+        /// The remote domain
         domain: String,
     },
 }

@@ -66,7 +66,8 @@ impl LocalStore {
         rookery_node::DataDirectory::switch_to_owner(&config.data_dir)?;
         let runtime = rookery_node::control_runtime(config)?;
         let mut config = config.clone();
-        // No logins compete for CPU here. Two hashers per CPU keep all CPUs busy until the batch ends.
+        // No server runs, so no logins compete for CPU. Two password hashers per CPU keep all CPUs busy until an
+        // import batch ends.
         config.auth.hashers = 2 * std::thread::available_parallelism().map_or(1, usize::from);
         let directory = rookery_node::DataDirectory::prepare(&config.data_dir)?;
         if is_new && directory.is_of_root() {
@@ -97,8 +98,8 @@ impl LocalStore {
         })
     }
 
-    /// Executes a request. In a cluster, those that end sessions are refused: only a running node can notify the
-    /// others.
+    /// Executes a request on the store. In a cluster, requests that end sessions are refused, since only a running
+    /// node can notify the other nodes.
     fn perform(&self, request: Request) -> Result<Response, Failure> {
         let ends_sessions = matches!(
             request,

@@ -15,7 +15,7 @@ pub(crate) enum UserCommand {
     Add(AccountArgs),
     /// Remove an account and all that is stored for it, and end its sessions
     Delete {
-        /// The account
+        /// The account's JID
         jid: String,
     },
     /// Change the password of an account, and end its sessions
@@ -27,7 +27,7 @@ pub(crate) enum UserCommand {
     },
     /// Check whether an account exists: exit code 0 or 3
     Exists {
-        /// The account
+        /// The account's JID
         jid: String,
     },
     /// Create accounts from a file
@@ -39,7 +39,7 @@ pub(crate) enum UserCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct AccountArgs {
-    /// The account
+    /// The account's JID
     jid: String,
     /// The password; other users of this machine can see it. Without this option it is prompted for, or read
     /// from the first line of standard input

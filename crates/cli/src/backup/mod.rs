@@ -39,17 +39,17 @@ pub(crate) enum BackupCommand {
     },
     /// Verify a backup and list its contents: exit code 0, or 3 if it is damaged
     Verify {
-        /// The backup
+        /// The backup file
         file: PathBuf,
     },
     /// Restore accounts. The server must be stopped; a full restore needs an empty store
     Restore {
-        /// The backup
+        /// The backup file
         file: PathBuf,
-        /// Only this account, if it does not exist
+        /// Restore only this account, unless it already exists
         #[arg(long, value_name = "JID", conflicts_with = "host")]
         account: Option<String>,
-        /// Only the accounts of this host that do not exist
+        /// Restore only the missing accounts of this host
         #[arg(long)]
         host: Option<String>,
     },
@@ -159,7 +159,7 @@ fn open_uploads(config: &Config, directory: &DataDirectory) -> Result<Files, Fai
     files.ok_or_else(|| Failure::Refused(none.to_owned()))
 }
 
-/// The counts of a backup or a restore. Uploads appear only if there are some.
+/// Formats the counts of a backup or a restore. Uploads appear only if there are some.
 fn counts(accounts: u64, messages: u64, files: u64) -> String {
     let text = format!("accounts: {accounts}; messages: {messages}");
     match files {

@@ -234,7 +234,7 @@ impl<'a> Restore<'a> {
 
     fn fill(&self, runtime: &Runtime, staging: &Path) -> Result<RestoreSummary, Failure> {
         let mut store = self.config.store.clone();
-        // All of it is synced once, at the end.
+        // Skip syncing each write: the whole staging directory is synced once, at the end.
         store.embedded.durability = Durability::Unsynced;
         store.log.durability = Durability::Unsynced;
         let restored = self.put_into(runtime, &store, &DataDirectory::prepare(staging)?)?;
@@ -299,7 +299,7 @@ fn remove(path: &Path) -> Result<(), Failure> {
     remove_any(path).map_err(|error| unusable(path, error))
 }
 
-/// Removes a file or a folder, if it is there.
+/// Removes a file or a directory, if it exists.
 fn remove_any(path: &Path) -> io::Result<()> {
     let removed = if path.is_dir() {
         fs::remove_dir_all(path)

@@ -13,7 +13,7 @@ const STALE_DNS: Duration = Duration::from_secs(45);
 
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Runs `check` on the nodes that `names` stand for.
+/// Resolves `names` to node addresses, and runs `check` on them.
 ///
 /// In a pod, as under `helm test`, a failed check runs again if the names soon resolve differently: right after an
 /// install or a rollout, the name of the headless service is missing, incomplete, or has the addresses of deleted pods.
@@ -30,7 +30,7 @@ pub(super) async fn with_nodes(
             Duration::ZERO
         };
     let mut checked = Vec::new();
-    let mut outcome = Err(Failure::Failed("the names have no addresses".to_owned()));
+    let mut outcome = Err(Failure::Failed("the node names resolve to no address".to_owned()));
     loop {
         match nodes_at(names).await {
             Ok(nodes) if nodes != checked => {
@@ -47,7 +47,7 @@ pub(super) async fn with_nodes(
     }
 }
 
-/// All addresses of a host, with its port.
+/// Resolves `HOST:PORT` to all its socket addresses.
 pub(super) async fn look_up(name: &str) -> Result<Vec<SocketAddr>, Failure> {
     let found = tokio::net::lookup_host(name).await;
     let found = found.map_err(|error| match error.kind() {

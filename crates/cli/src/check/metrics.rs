@@ -53,7 +53,8 @@ pub(super) fn request_failure(error: &reqwest::Error) -> Failure {
     Failure::Failed(format!("{url}: {cause}"))
 }
 
-/// Returns a summary, or all problems found.
+/// Checks the nodes' metrics for completeness, a single leader and lost messages. Returns a summary, or all problems
+/// found.
 fn judge(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, String> {
     let mut faults: Vec<String> = pages
         .iter()
@@ -68,7 +69,7 @@ fn judge(wanted: &[MetricInfo], pages: &[MetricsPage]) -> Result<String, String>
         (0, _) => String::new(),
         (_, [leader]) => format!("{} leads, ", leader.node),
         (_, []) => {
-            faults.push("none of the nodes leads".to_owned());
+            faults.push("none of the nodes is the Raft leader".to_owned());
             String::new()
         }
         (_, several) => {
@@ -194,7 +195,7 @@ mod tests {
         let said = judge(&[], &[member(1, 0), member(2, 1)]).unwrap();
         assert!(said.contains("127.0.0.1:2 leads"), "{said}");
         let none = judge(&[], &[member(1, 0)]).unwrap_err();
-        assert_eq!(none, "none of the nodes leads");
+        assert_eq!(none, "none of the nodes is the Raft leader");
         let two = judge(&[], &[member(1, 1), member(2, 1)]).unwrap_err();
         assert_eq!(two, "several nodes lead: 127.0.0.1:1, 127.0.0.1:2");
         judge(&[], &[page(1, "rookery_sessions 0")]).unwrap();

@@ -188,7 +188,7 @@ fn failed(place: &str, error: BenchError) -> Failure {
 // === impl ClientArgs ===
 
 impl ClientArgs {
-    /// The first accounts in the list.
+    /// Reads the first `COUNT` accounts from the `--accounts` file.
     fn accounts<const COUNT: usize>(&self) -> Result<[Account; COUNT], Failure> {
         let account = |(jid, password): (BareJid, String)| Account {
             user: jid.local().unwrap_or_default().to_owned(),

@@ -5,17 +5,17 @@ use csv::StringRecord;
 /// The content of a column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Column {
-    /// A whole address.
+    /// The account's bare JID.
     Jid,
-    /// The localpart.
+    /// The localpart of the account's JID.
     User,
-    /// The domain.
+    /// The domain of the account's JID.
     Host,
     /// The password, or SCRAM keys in the format of RFC 5803.
     Password,
-    /// `StoredKey`, where it is not in the column of the password.
+    /// The SCRAM `StoredKey`, if the password column does not hold it.
     StoredKey,
-    /// `ServerKey`.
+    /// The SCRAM `ServerKey`.
     ServerKey,
     /// The SCRAM salt.
     Salt,
@@ -77,12 +77,12 @@ impl Columns {
         self.0.len()
     }
 
-    /// Whether a row begins with an address, which never begins with `#`.
+    /// Whether the first column is a JID or localpart. If so, a row that begins with `#` is taken for a comment.
     pub(super) fn begin_with_address(&self) -> bool {
         matches!(self.0.first(), Some(Column::Jid | Column::User))
     }
 
-    /// The field of a column; empty where there is none.
+    /// The row's field in `column`; empty if the table has no such column.
     pub(super) fn field<'a>(&self, row: &'a StringRecord, column: Column) -> &'a str {
         let fields = row.iter().zip(&self.0);
         let mut found = fields.filter(|(_, its)| **its == column);

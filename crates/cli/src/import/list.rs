@@ -1,5 +1,5 @@
-//! Parses an account list line by line. An ambiguous line is rejected, never guessed: only its owner would notice
-//! a wrong password.
+//! Parses an account list line by line. An ambiguous line is rejected, never guessed: a wrongly imported password
+//! would go unnoticed until its user tries to log in.
 
 use csv::{ReaderBuilder, StringRecord};
 
@@ -73,7 +73,7 @@ pub(super) enum LineError {
     AboveHeader,
 }
 
-/// Reads a list: a table if it has a header, else each line by itself.
+/// Parses an account list: as a table if it has a header, else line by line.
 pub(super) fn read(text: &str, options: &ParseOptions) -> Vec<Line> {
     if options.format != Some(Format::Lines)
         && let Some(table) = Table::find(text)

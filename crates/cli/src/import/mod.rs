@@ -55,9 +55,9 @@ enum Format {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Blanks {
-    /// Keep it as part of the password
+    /// Keep the whitespace as part of the password
     Keep,
-    /// Remove it
+    /// Remove the whitespace
     Drop,
 }
 
@@ -140,10 +140,10 @@ fn address(jid: &str, hosts: &[&str]) -> Result<BareJid, String> {
 
 fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
     Encoding::for_label(name.as_bytes())
-        .ok_or("not known; save the file as UTF-8, or name one such as windows-1252 or shift_jis")
+        .ok_or("unknown encoding; save the file as UTF-8, or name one such as windows-1252 or shift_jis")
 }
 
-/// The accounts in a file that can be imported, with their passwords.
+/// Reads the JIDs and passwords from a file in the format of `rookery user import`.
 pub(crate) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, Failure> {
     let lines = list::read(&read(file, None)?, &ParseOptions::default()).into_iter();
     let accounts = lines.map(|(line, said)| {
@@ -156,7 +156,7 @@ pub(crate) fn accounts(file: &Path) -> Result<Vec<(BareJid, String)>, Failure> {
         let account = BareJid::parse(&said.jid)
             .ok()
             .filter(|it| it.local().is_some());
-        let account = account.ok_or_else(|| wrong("the address is not that of an account"))?;
+        let account = account.ok_or_else(|| wrong("the address is not a JID with a localpart"))?;
         Ok((account, said.password))
     });
     accounts.collect()
@@ -273,7 +273,7 @@ impl Import {
         made_all?;
         match (made, refused) {
             (0, 0) if found == 0 => {
-                output::complain("the list names no account");
+                output::complain("the list names no account; nothing was imported");
                 Ok(())
             }
             (0, 0) => Err(Failure::Refused("all accounts already exist".to_owned())),

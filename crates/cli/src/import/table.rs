@@ -9,7 +9,7 @@ use super::list::{self, Account, Line, LineError, ParseOptions, SEPARATORS};
 /// How many lines are searched for the header. Titles and export metadata may precede it.
 const HEADER_SEARCH_LINES: usize = 20;
 
-/// A table with a header.
+/// The layout of an account table, as its header line defines it.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Table {
     separator: char,
@@ -21,7 +21,7 @@ pub(super) struct Table {
 // === impl Table ===
 
 impl Table {
-    /// Looks for a header.
+    /// Finds the table's header among the first lines of the text.
     pub(super) fn find(text: &str) -> Option<Self> {
         let lines = text.lines().enumerate().take(HEADER_SEARCH_LINES);
         let mut lines = lines.filter(|(_, line)| !list::is_empty(line));
@@ -127,7 +127,7 @@ impl Table {
             "" => field(Column::Password),
             stored => stored,
         };
-        // ejabberd writes the hash before it: `sha256:`.
+        // ejabberd prefixes the key with the name of the hash, such as `sha256:`.
         let stored = stored.rsplit(':').next().unwrap_or_default();
         // The key length identifies the hash: 20, 32 or 64 bytes in base64.
         let hash = match stored.len() {
