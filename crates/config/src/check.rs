@@ -325,7 +325,7 @@ impl Findings {
     }
 }
 
-/// The prepared domain of a component.
+/// The normalised domain of a component, or the problem with its name.
 fn domain_of(component: &Component) -> Result<String, String> {
     if component.name.is_empty() {
         let text = "is missing; every [[component]] has a name, the domain that it serves";
@@ -334,7 +334,7 @@ fn domain_of(component: &Component) -> Result<String, String> {
     domain(&component.name)
 }
 
-/// The prepared domain of a host.
+/// The normalised domain of a host, or the problem with its name.
 fn domain(name: &str) -> Result<String, String> {
     if name.is_empty() {
         return Err("is missing; every [[host]] has a name, the domain that it serves".to_owned());
@@ -375,7 +375,7 @@ fn is_web(text: &str) -> bool {
 // === impl Contact ===
 
 impl Contact {
-    /// The addresses, by the names of their keys.
+    /// The contact addresses of each kind, with the name of the kind's key.
     pub fn by_kind(&self) -> [(&'static str, &[String]); 7] {
         [
             ("abuse", &self.abuse),

@@ -9,13 +9,13 @@ use crate::sections::Config;
 /// A key whose value has changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
-    /// The key; in a repeated section with the name of the table: `host[example.org].registration`.
+    /// The key's path. In a repeated section it includes the table's name: `host[example.org].registration`.
     pub key: String,
     /// The running value in TOML syntax; secrets are hidden.
     pub running: Option<String>,
     /// The value in the file.
     pub file: Option<String>,
-    /// Whether the key is reloadable.
+    /// Whether the change applies without a restart.
     pub reload: bool,
 }
 

@@ -8,17 +8,17 @@ use crate::problem::Origin;
 /// The prefix of Rookery's variables.
 const PREFIX: &str = "ROOKERY_";
 
-/// Names the hosts.
+/// The variable that lists the served hosts, separated by commas.
 const HOST: &str = "ROOKERY_HOST";
 
 /// Variables with the prefix that are not settings.
 const NON_SETTINGS: [&str; 1] = ["ROOKERY_CONFIG"];
 
-/// Kubernetes sets variables with these words for each service, of which some may be called `rookery` or
-/// `rookery-redis`; no setting has them in its name.
+/// Parts of the variable names that Kubernetes sets for each service. For a service called `rookery` or
+/// `rookery-redis` they have our prefix, and must be ignored. No setting's name contains these parts.
 const SERVICE_LINKS: [&str; 3] = ["_SERVICE_HOST", "_SERVICE_PORT", "_PORT"];
 
-/// Reads all `ROOKERY_` variables into the draft.
+/// Reads all `ROOKERY_` variables into the configuration being assembled.
 pub(crate) fn read(keys: &Keys, variables: &[(String, String)], draft: &mut Draft) {
     for (name, text) in variables.iter().filter(|(name, _)| is_ours(name)) {
         let origin = Origin::Variable(name.clone());
@@ -36,7 +36,7 @@ pub(crate) fn read(keys: &Keys, variables: &[(String, String)], draft: &mut Draf
     }
 }
 
-/// The key that a variable overrides.
+/// The configuration key that an environment variable overrides.
 fn known<'a>(keys: &'a Keys, name: &str) -> Option<&'a Key> {
     let mut known = keys.keys().filter(|key| !keys.is_repeated(&key.path));
     known.find(|key| key.variable() == name)

@@ -9,7 +9,7 @@ const HEAD: &str = "\
 # differs. `rookery check-config FILE` checks a file; `rookery config reference` explains it.
 ";
 
-/// The whole file.
+/// Generates the example configuration file.
 pub fn text() -> String {
     let mut lines = vec![HEAD.to_owned()];
     for section in Keys::new().sections() {
@@ -41,7 +41,7 @@ fn mark(section: &Section) -> String {
 /// The key with its default; a key that has none is commented out.
 fn setting(key: &Key) -> String {
     match (key.path.as_str(), key.default_text()) {
-        // The default host.
+        // Show the host that the default configuration serves.
         ("host.name", _) => "name = \"localhost\"".to_owned(),
         (_, Some(default)) => format!("{} = {default}", key.name),
         (_, None) => format!("#{} = {}", key.name, key.kind.placeholder()),

@@ -24,7 +24,7 @@ struct Reader<'a> {
     draft: &'a mut Draft,
 }
 
-/// Reads the text of the file called `name` into the draft.
+/// Parses the text of the file called `name` into the configuration being assembled.
 pub(crate) fn read(keys: &Keys, name: &str, text: &str, draft: &mut Draft) {
     let mut reader = Reader {
         keys,

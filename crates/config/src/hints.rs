@@ -123,7 +123,7 @@ fn meant<'a>(keys: &'a Keys, section: &str, name: &str) -> Option<&'a str> {
         let found = most_alike(&name, names, enough)?;
         here.iter().copied().find(|path| last(path) == found)
     };
-    // The same name in another section: the nearest one below this one, else the one with the shortest path.
+    // Look for the same key name in another section. Prefer subsections of this one, then the shortest path.
     let same = || {
         let same = elsewhere.iter().copied().filter(|path| last(path) == name);
         same.min_by_key(|path| (!path.starts_with(&join(section, "")), path.len()))

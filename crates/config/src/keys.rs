@@ -6,41 +6,41 @@ use serde_json::Value;
 
 use crate::sections::{Component, Config, Host};
 
-/// All sections, in the order in which they are declared.
+/// All configuration sections with their keys, in the order in which they are declared.
 #[derive(Clone, Debug)]
 pub struct Keys {
     sections: Vec<Section>,
 }
 
-/// A table of the file.
+/// A section (TOML table) of the configuration file.
 #[derive(Clone, Debug)]
 pub struct Section {
-    /// Such as `listener.c2s`; empty for the top of the file.
+    /// The section's path, such as `listener.c2s`; empty for the top of the file.
     pub path: String,
-    /// Whether there may be several: `[[host]]`.
+    /// Whether the section is an array of tables, like `[[host]]`.
     pub repeated: bool,
-    /// Whether it is reloadable; for a repeated section, whether tables can be added and removed at run time.
+    /// Whether the section is reloadable; for a repeated section, whether tables can be added and removed at run time.
     pub reload: bool,
-    /// Its description.
+    /// The section's description, from its doc comment.
     pub text: String,
-    /// Its keys.
+    /// The keys directly in this section.
     pub keys: Vec<Key>,
 }
 
-/// A setting.
+/// The description of one configuration key.
 #[derive(Clone, Debug)]
 pub struct Key {
-    /// Its name in its section.
+    /// The key's name within its section.
     pub name: String,
-    /// Its section and name, such as `listener.c2s.address`.
+    /// The key's full path, such as `listener.c2s.address`.
     pub path: String,
-    /// The type of its value.
+    /// The type of the key's value.
     pub kind: Kind,
-    /// Whether it is reloadable; otherwise a change needs a restart.
+    /// Whether the key is reloadable; otherwise a change needs a restart.
     pub reload: bool,
-    /// The default; `Null` if there is none.
+    /// The key's default value; `Null` if there is none.
     pub default: Value,
-    /// Its description.
+    /// The key's description, from its doc comment.
     pub text: String,
 }
 
@@ -49,13 +49,13 @@ pub struct Key {
 pub enum Kind {
     /// A string.
     Text,
-    /// A whole number that is not negative.
+    /// A non-negative integer.
     Whole,
-    /// `true` or `false`.
+    /// A boolean: `true` or `false`.
     Switch,
-    /// One of these words.
+    /// A string that must be one of these values.
     Choice(Vec<String>),
-    /// A list.
+    /// A list of values of this type.
     List(Box<Kind>),
 }
 
@@ -68,7 +68,7 @@ pub(crate) enum Entry<'a> {
 // === impl Keys ===
 
 impl Keys {
-    /// Builds the list from the schema.
+    /// Builds the list of sections and keys from the configuration's JSON schema.
     pub fn new() -> Self {
         let schema = SchemaSettings::default()
             .into_generator()
@@ -105,7 +105,7 @@ impl Keys {
         &self.sections
     }
 
-    /// All keys.
+    /// The keys of all sections.
     pub fn keys(&self) -> impl Iterator<Item = &Key> {
         self.sections.iter().flat_map(|section| &section.keys)
     }
@@ -116,7 +116,7 @@ impl Keys {
         section.map(Entry::Section).or_else(key)
     }
 
-    /// Whether a path leads into a repeated section, whose keys have no variable of their own.
+    /// Whether a path leads into a repeated section, whose keys have no environment variable.
     pub(crate) fn is_repeated(&self, path: &str) -> bool {
         let within = |section: &Section| {
             let rest = path.strip_prefix(&section.path);
@@ -135,7 +135,7 @@ impl Default for Keys {
 // === impl Section ===
 
 impl Section {
-    /// Its TOML header; empty for the top level.
+    /// The section's TOML header, such as `[tls]`; empty for the top level.
     pub fn heading(&self) -> String {
         match (self.path.as_str(), self.repeated) {
             ("", _) => String::new(),
@@ -148,7 +148,7 @@ impl Section {
 // === impl Key ===
 
 impl Key {
-    /// The variable that overrides it.
+    /// The name of the environment variable that overrides this key.
     pub fn variable(&self) -> String {
         format!("ROOKERY_{}", self.path.to_uppercase().replace('.', "_"))
     }
@@ -159,7 +159,7 @@ impl Key {
         (!none).then(|| written(&self.default))
     }
 
-    /// Whether its value must be hidden.
+    /// Whether the key's value is a secret that must not be printed.
     pub(crate) fn is_secret(&self) -> bool {
         ["secret", "sha256", "urls"].contains(&self.name.as_str())
     }
@@ -210,7 +210,7 @@ impl Kind {
         }
     }
 
-    /// A value of this kind, as the file writes it, for a key that has no default.
+    /// A placeholder value of this type in TOML syntax, for a key that has no default.
     pub fn placeholder(&self) -> String {
         match self {
             Self::Text => "\"\"".to_owned(),

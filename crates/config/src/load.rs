@@ -22,7 +22,7 @@ pub struct Sources {
 /// A validated configuration.
 #[derive(Clone, Debug)]
 pub struct Loaded {
-    /// The settings.
+    /// The settings from the file and the environment.
     pub config: Config,
     /// The file that was read, if any.
     pub file: Option<PathBuf>,
@@ -50,7 +50,7 @@ const DEFAULT_FILE: &str = "rookery.toml";
 /// If no file is given, `rookery.toml` in the working directory is read if it exists.
 ///
 /// # Errors
-/// All problems at once.
+/// All problems found in the configuration.
 pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
     let file = sources.file();
     let (name, text) = match &file {
@@ -75,7 +75,7 @@ pub fn load(sources: &Sources) -> Result<Loaded, Problems> {
 /// Parses the text of the file `name`, applies environment overrides, and validates the result.
 ///
 /// # Errors
-/// All problems at once.
+/// All problems found in the configuration.
 pub fn parse(name: &str, text: &str, variables: &[(String, String)]) -> Result<Config, Problems> {
     let keys = Keys::new();
     let mut draft = Draft::default();
@@ -105,7 +105,7 @@ fn read_file(path: &Path) -> Result<String, Problem> {
 /// Validates a configuration that was not read from a single file.
 ///
 /// # Errors
-/// All problems at once.
+/// All problems found in the configuration.
 pub fn validate(config: &Config) -> Result<(), Problems> {
     let problem = |(path, text): (String, String)| Problem {
         origin: Origin::Default,
@@ -123,7 +123,7 @@ pub fn validate(config: &Config) -> Result<(), Problems> {
 // === impl Sources ===
 
 impl Sources {
-    /// The file that is read, if there is one.
+    /// The configuration file to read: the given one, else `rookery.toml` if it exists.
     pub fn file(&self) -> Option<PathBuf> {
         let usual = || Some(PathBuf::from(DEFAULT_FILE)).filter(|path| path.exists());
         self.file.clone().or_else(usual)
@@ -217,7 +217,7 @@ fn named(path: &str) -> String {
     names.collect::<Vec<_>>().join(".")
 }
 
-/// A configuration that holds one setting.
+/// Builds a TOML document that sets only the key at `path`.
 fn alone(keys: &Keys, path: &str, value: toml::Value) -> toml::Value {
     let Some((parent, name)) = path.rsplit_once('.') else {
         return toml::Value::Table([(path.to_owned(), value)].into_iter().collect());

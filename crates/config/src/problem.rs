@@ -2,14 +2,14 @@
 
 use std::fmt;
 
-/// Where a setting was made.
+/// Where a setting's value comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// A line of the file, counted from 1.
     Line {
-        /// The file.
+        /// The path of the configuration file.
         file: String,
-        /// The line.
+        /// The line number, counted from 1.
         line: usize,
     },
     /// An environment variable.
@@ -22,9 +22,9 @@ pub enum Origin {
 /// One configuration error.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// Its location.
+    /// The file line or environment variable that has the problem.
     pub origin: Origin,
-    /// The key, or empty when it is about the file.
+    /// The key that has the problem; empty if the problem concerns no single key.
     pub key: String,
     /// What is wrong, and what to do.
     pub text: String,

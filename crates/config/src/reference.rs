@@ -28,7 +28,7 @@ connection or session. Everything else needs a restart. `rookery config diff` sh
 file; [running a server](../operations/running.md#reload-the-configuration) says more.
 ";
 
-/// The whole page.
+/// Generates the configuration reference page.
 pub fn text() -> String {
     let keys = Keys::new();
     let mut text = HEAD.to_owned();

@@ -1,7 +1,7 @@
 //! The configuration structs. Their doc comments are the text of the reference.
 //!
 //! `#[schemars(extend("x-reload" = true))]` marks a key, or all keys of a table, as reloadable.
-//! A reloadable key needs a listener in `run/` (`RunningSettings::on_change`). All other keys need a restart.
+//! A reloadable key needs a listener in the `node` crate (`RunningSettings::on_change`). Other keys need a restart.
 
 use std::path::PathBuf;
 
@@ -17,49 +17,49 @@ pub struct Config {
     /// created at the first start, readable only by the server's user. Like every path, it is relative to the
     /// working directory.
     pub data_dir: PathBuf,
-    /// The hosts.
+    /// The served domains, one `[[host]]` table each.
     pub host: Vec<Host>,
-    /// The components.
+    /// The external components (XEP-0114), one `[[component]]` table each.
     pub component: Vec<Component>,
-    /// The listeners.
+    /// The addresses and settings of the listeners.
     pub listener: Listeners,
-    /// Federation.
+    /// Server-to-server federation.
     pub federation: rookery_s2s::Federation,
-    /// The certificates.
+    /// The TLS certificate for hosts without their own.
     pub tls: rookery_tls::Config,
-    /// Automatic certificates.
+    /// Automatic certificates from an ACME certificate authority.
     pub acme: rookery_acme::AcmeConfig,
-    /// The store.
+    /// The store of accounts, rosters and messages.
     pub store: Store,
-    /// Clustering.
+    /// This node's membership in a cluster.
     pub cluster: rookery_cluster::Config,
-    /// The log.
+    /// The level and format of log lines.
     pub log: rookery_telemetry::LogConfig,
-    /// The traces.
+    /// The export of traces.
     pub tracing: rookery_telemetry::TracingConfig,
-    /// The runtime.
+    /// The number of threads.
     pub runtime: Runtime,
-    /// Shutdown.
+    /// The timeouts of a graceful shutdown.
     pub shutdown: Shutdown,
-    /// The administration.
+    /// Access to the administration API.
     pub admin: rookery_admin::Config,
-    /// Authentication.
+    /// Client authentication.
     pub auth: rookery_auth::Config,
     /// Connection limits.
     pub limits: rookery_c2s::Limits,
-    /// The streams.
+    /// The limits and timeouts of XML streams.
     pub stream: rookery_stream::Config,
-    /// The sessions.
+    /// The settings of client sessions.
     pub session: rookery_session::Config,
     /// Stanza routing for accounts.
     pub router: rookery_accounts::Config,
-    /// The rooms.
+    /// The multi-user chat service (XEP-0045).
     pub muc: rookery_muc::Config,
     /// The pubsub service.
     pub pubsub: rookery_pubsub::Config,
-    /// The features.
+    /// The settings of optional XMPP features.
     pub features: rookery_features::Config,
-    /// The archives.
+    /// Message archives (XEP-0313) and their retention.
     pub archive: rookery_features::archive::Config,
     /// File uploads.
     pub uploads: rookery_files::Config,
@@ -96,11 +96,11 @@ pub struct Host {
     /// URIs of outage status documents for this host, ideally on another machine. Clients cache
     /// the URIs and check them when they cannot connect (XEP-0455).
     pub outages: Vec<String>,
-    /// The certificate.
+    /// This host's own TLS certificate.
     pub tls: rookery_tls::HostConfig,
-    /// Authentication methods.
+    /// This host's authentication methods.
     pub auth: rookery_auth::HostConfig,
-    /// Contact addresses.
+    /// The contact addresses of this host's operators.
     pub contact: Contact,
 }
 
@@ -130,11 +130,11 @@ pub struct Contact {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Listeners {
-    /// STARTTLS.
+    /// The client listener that uses STARTTLS.
     pub c2s: rookery_c2s::StartTlsListener,
-    /// Direct TLS.
+    /// The client listener that uses direct TLS.
     pub c2s_tls: rookery_c2s::DirectTlsListener,
-    /// Components.
+    /// The listener for external components.
     pub component: rookery_component::Listener,
     /// HTTP for clients.
     pub http: rookery_web::HttpListener,
@@ -150,11 +150,11 @@ pub struct Listeners {
 pub struct Store {
     /// `embedded`: in files in `data_dir`, for one node. `redis`: in Redis.
     pub kind: StoreKind,
-    /// The embedded store.
+    /// The settings of the embedded store.
     pub embedded: rookery_storage_embedded::Config,
-    /// The message log.
+    /// The settings of the embedded store's message log.
     pub log: rookery_storage_embedded::LogConfig,
-    /// Redis.
+    /// The connection to Redis.
     pub redis: rookery_storage_redis::Config,
 }
 
@@ -162,10 +162,10 @@ pub struct Store {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum StoreKind {
-    /// In files in `data_dir`.
+    /// Keep all data in files in `data_dir`.
     #[default]
     Embedded,
-    /// In Redis.
+    /// Keep all data in Redis.
     Redis,
 }
 

@@ -33,7 +33,7 @@ impl TextError {
     }
 }
 
-/// Reads bytes as text with `\n` at the end of each line.
+/// Decodes bytes as text, and normalises line endings to `\n`.
 ///
 /// A byte order mark decides the encoding. Without one it is UTF-16 if one of the first two bytes is zero, else
 /// the `named` encoding, else UTF-8.
@@ -64,7 +64,8 @@ pub fn first_line(from: &mut impl BufRead) -> io::Result<String> {
     let mut bytes = Vec::new();
     from.read_until(b'\n', &mut bytes)?;
     if encoding(&bytes).0 != UTF_8 {
-        // In UTF-16 that byte may be half a character. Such text comes from files, so reading to the end is safe.
+        // In UTF-16 the `\n` byte may be half a character, so read on. Such text comes from files, so reading to the
+        // end cannot block.
         from.read_to_end(&mut bytes)?;
     }
     let text = decode(&bytes, None)
