@@ -1,4 +1,4 @@
-//! The accounts of a run: their names and cached SCRAM keys.
+//! The benchmark accounts: their names and cached SCRAM keys.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use crate::options::Options;
 use crate::scram::Keys;
 
-/// The accounts of a run, by index.
+/// The cached SCRAM keys of the benchmark accounts, by account index.
 #[derive(Debug)]
 pub(crate) struct Accounts {
     /// SCRAM keys of earlier logins; at most one entry for each account.

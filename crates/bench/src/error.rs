@@ -1,22 +1,22 @@
-//! Errors that abort a run.
+//! Errors that abort a benchmark.
 
 use std::io;
 
 use rookery_xml::XmlError;
 
-/// Why a run was aborted.
+/// Why a benchmark or check was aborted.
 #[derive(Debug, thiserror::Error)]
 pub enum BenchError {
     /// Conflicting options.
     #[error("{0}")]
     Options(&'static str),
     /// The runtime did not start.
-    #[error("the runtime does not start: {0}")]
+    #[error("cannot start the benchmark's runtime: {0}")]
     Runtime(io::Error),
     /// A file cannot be read or written.
     #[error("{0}: {1}")]
     File(String, io::Error),
-    /// The trusted certificates, or the certificate of the server.
+    /// The trusted CA certificates cannot be loaded, or TLS cannot be set up with the options.
     #[error("tls: {0}")]
     Tls(String),
     /// The connection could not be made, or broke.
@@ -46,11 +46,11 @@ pub enum BenchError {
     /// The server's side of SCRAM is wrong (RFC 5802 §5).
     #[error("scram: {0}")]
     Scram(&'static str),
-    /// The server process cannot be observed.
-    #[error("process {0} cannot be observed: {1}")]
+    /// The server's CPU time or memory cannot be read from `/proc`.
+    #[error("cannot read the CPU time or memory of process {0}: {1}")]
     Process(u32, io::Error),
     /// A task of the generator panicked or was cancelled.
-    #[error("a task failed: {0}")]
+    #[error("a task of the load generator failed: {0}")]
     Task(#[from] tokio::task::JoinError),
     /// The report could not be made.
     #[error("the report cannot be written: {0}")]

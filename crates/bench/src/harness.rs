@@ -21,9 +21,9 @@ use crate::stamp;
 pub(crate) struct Harness {
     pub(crate) login: Arc<Login>,
     pub(crate) progress: Progress,
-    /// The run number, which distinguishes this run's stanzas from those of others.
+    /// A random id that distinguishes the stanzas of this benchmark run from those of other runs.
     pub(crate) run: u32,
-    /// Times in stanzas count from here.
+    /// The origin of the send times that measured stanzas carry.
     epoch: Instant,
     server: Option<ProcessTree>,
 }
@@ -37,11 +37,11 @@ pub(crate) struct Window {
     pub(crate) deadline: Instant,
 }
 
-/// An optional rate limit.
+/// An optional limit on logins started per second.
 #[derive(Debug)]
 struct RateLimit(Option<tokio::time::Interval>);
 
-/// A random run number.
+/// Generates a random id for this benchmark run.
 fn run() -> Result<u32, BenchError> {
     let mut bytes = [0; 4];
     getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;
@@ -89,7 +89,7 @@ impl Harness {
         for index in accounts {
             pace.wait().await;
             let harness = self.clone();
-            // It is never closed.
+            // The semaphore is never closed, so this cannot fail.
             let Ok(permit) = permits.clone().acquire_owned().await else {
                 break;
             };
@@ -116,7 +116,7 @@ impl Harness {
         Ok((sessions, latency))
     }
 
-    /// A window whose warm-up starts now.
+    /// Creates the measurement window, which opens after a warm-up that starts now.
     pub(crate) fn window(&self) -> Window {
         let options = self.options();
         let from = Instant::now() + Duration::from_secs(options.warm_up);
@@ -129,7 +129,7 @@ impl Harness {
         }
     }
 
-    /// Waits until the window ends, and returns the time used in it.
+    /// Waits until the window ends, and returns the wall-clock and CPU time used in it.
     pub(crate) async fn measure(&self, window: Window) -> Result<TimeUsed, BenchError> {
         sleep_until(window.from).await;
         let begun = self.mark()?;
@@ -137,7 +137,7 @@ impl Harness {
         begun.used(self)
     }
 
-    /// A mark to measure from.
+    /// Records the current wall-clock and CPU times as the start of a measurement.
     pub(crate) fn mark(&self) -> Result<Mark, BenchError> {
         Ok(Mark {
             at: Instant::now(),
@@ -180,7 +180,7 @@ pub(crate) struct Mark {
 // === impl Mark ===
 
 impl Mark {
-    /// The time used since the mark.
+    /// The wall-clock and CPU time used since the measurement started.
     pub(crate) fn used(self, harness: &Harness) -> Result<TimeUsed, BenchError> {
         let now = harness.mark()?;
         let server = now.server.zip(self.server);

@@ -23,7 +23,7 @@ pub struct Percentiles {
     pub p99: f64,
     /// The 99.9th percentile.
     pub p999: f64,
-    /// The longest.
+    /// The longest recorded duration.
     pub max: f64,
 }
 
@@ -44,12 +44,12 @@ impl Latency {
     /// Merges another histogram into this one.
     pub(crate) fn add(&mut self, other: &Self) {
         if let (Some(histogram), Some(other)) = (&mut self.histogram, &other.histogram) {
-            // Both have the same bounds, so that everything fits.
+            // Both histograms have the same bounds, so merging cannot fail.
             histogram.add(other).unwrap_or_default();
         }
     }
 
-    /// `None` when nothing was recorded.
+    /// The percentiles of the recorded durations; `None` if nothing was recorded.
     pub(crate) fn percentiles(&self) -> Option<Percentiles> {
         let histogram = self.histogram.as_ref().filter(|it| !it.is_empty())?;
         let at = |quantile| milliseconds(histogram.value_at_quantile(quantile));

@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 
-/// How many missing numbers are tracked per flow; any beyond that count as lost.
+/// How many missing sequence numbers are tracked per sender and receiver; any beyond that count as lost.
 const MAX_TRACKED_GAPS: usize = 1 << 16;
 
-/// Tracks the sequence numbers of one flow at its receiver. The sender numbers from 0 without gaps.
+/// Tracks the sequence numbers that one receiver gets from one sender, who numbers its stanzas from 0 without gaps.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// The number that is due next.
+    /// The next expected sequence number.
     next: u64,
-    /// Numbers that were skipped.
+    /// Sequence numbers that were skipped and have not arrived since.
     missing: BTreeSet<u64>,
     forgotten: u64,
     received: u64,
@@ -20,7 +20,7 @@ pub(crate) struct Ledger {
     reordered: u64,
 }
 
-/// Delivery counts, summed over flows.
+/// Counts of sent, received, lost, duplicate, reordered and bounced stanzas.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct DeliveryCounts {
     /// Stanzas sent.
@@ -82,7 +82,7 @@ impl Ledger {
 // === impl DeliveryCounts ===
 
 impl DeliveryCounts {
-    /// Adds the counts of another flow.
+    /// Adds the counts of another sender and receiver.
     pub(crate) fn add(&mut self, other: Self) {
         self.sent += other.sent;
         self.received += other.received;

@@ -41,7 +41,8 @@ pub fn run(command: &Command) -> Result<Outcome, BenchError> {
             clean: true,
         });
     }
-    // If this fails, a connection fails later with a clear error.
+    // Ignore a failure to raise the open-file limit: if the limit is too low, a connection fails later with a clear
+    // error.
     drop(rlimit::increase_nofile_limit(u64::MAX));
     let mut builder = match options.threads {
         1 => tokio::runtime::Builder::new_current_thread(),
@@ -66,10 +67,10 @@ pub fn run(command: &Command) -> Result<Outcome, BenchError> {
     Ok(Outcome { text, clean })
 }
 
-/// The result of a command.
+/// The result of a `rookery bench` command.
 #[derive(Debug)]
 pub struct Outcome {
-    /// For standard output.
+    /// The report or account list to print on standard output.
     pub text: String,
     clean: bool,
 }

@@ -15,7 +15,7 @@ pub(crate) struct ChosenMechanism {
     pub(crate) exported: Option<[u8; 32]>,
 }
 
-/// Best first.
+/// The SCRAM mechanisms with channel binding, strongest first.
 const BOUND: [(&str, Hash); 2] = [
     ("SCRAM-SHA-256-PLUS", Hash::Sha256),
     ("SCRAM-SHA-1-PLUS", Hash::Sha1),

@@ -207,7 +207,7 @@ pub enum Mechanism {
 pub enum LogIn {
     /// SASL and resource binding (RFC 6120 §6, §7).
     Sasl,
-    /// Both in one step (XEP-0388, XEP-0386).
+    /// Authentication and resource binding in one step (XEP-0388, XEP-0386).
     Sasl2,
 }
 
@@ -349,7 +349,7 @@ impl Default for Options {
 }
 
 impl Mechanism {
-    /// The SASL name.
+    /// The mechanism's SASL name.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ScramSha1 => "SCRAM-SHA-1",

@@ -44,7 +44,7 @@ impl ProcessTree {
             match fs::read_to_string(format!("/proc/{pid}/smaps_rollup")) {
                 Ok(text) => bytes += resident(&text).unwrap_or(0),
                 Err(error) if pid == self.root => return Err(BenchError::Process(pid, error)),
-                // A child that has just ended.
+                // The child process has exited since it was listed.
                 Err(_) => {}
             }
         }
@@ -75,7 +75,8 @@ impl ProcessTree {
 // === impl Stat ===
 
 impl Stat {
-    /// The name in parentheses may contain anything, so fields are counted from its end (proc(5)).
+    /// Parses a line of `/proc/PID/stat`. The process name in parentheses may contain anything, so fields are counted
+    /// from its end (proc(5)).
     fn parse(line: &str) -> Option<Self> {
         let (_, fields) = line.rsplit_once(") ")?;
         let fields: Vec<_> = fields.split(' ').collect();
@@ -87,7 +88,7 @@ impl Stat {
     }
 }
 
-/// The processes under `root`, and itself.
+/// Selects `root` and its descendants from all processes.
 fn descendants(root: u32, all: &BTreeMap<u32, Stat>) -> BTreeMap<u32, Stat> {
     let mut found = BTreeMap::new();
     let mut waiting = vec![root];

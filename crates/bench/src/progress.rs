@@ -1,4 +1,4 @@
-//! The progress line of a run.
+//! The progress line of a running benchmark.
 
 use std::io::{self, IsTerminal as _, Write as _};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The results of a run, as a table or JSON.
+//! The results of a benchmark, as a table or JSON.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -10,28 +10,28 @@ use crate::latency::{Latency, Percentiles};
 use crate::ledger::DeliveryCounts;
 use crate::options::{Command, Options, Scenario};
 
-/// The results of a run.
+/// The results of a benchmark.
 #[derive(Clone, Debug, Serialize)]
 pub struct Report {
-    /// The scenario.
+    /// The name of the scenario.
     pub scenario: &'static str,
     /// The scenario's own options, if it has any.
     pub detail: String,
-    /// The options.
+    /// The command-line options that the benchmark ran with.
     pub options: Options,
     /// What is counted: `messages`, `logins`, …
     pub unit: &'static str,
-    /// How many of them completed in the measurement window.
+    /// How many operations of that unit completed in the measurement window.
     pub done: u64,
-    /// Seconds that were measured.
+    /// The length of the measurement, in seconds.
     pub seconds: f64,
-    /// `done` per second.
+    /// Completed operations per second.
     pub per_second: f64,
-    /// How long one took, in milliseconds.
+    /// The latency of one operation, in milliseconds.
     pub latency_ms: Option<Percentiles>,
     /// The distribution of each room's longest broadcast time, in milliseconds.
     pub pauses_ms: Option<Percentiles>,
-    /// How late the generator itself was in an open loop, in milliseconds.
+    /// How far the generator fell behind its sending schedule with `--rate`, in milliseconds.
     pub generator_late_ms: Option<Percentiles>,
     /// The server's CPU time in milliseconds per 1000 units.
     pub server_cpu_ms_per_1000: Option<f64>,
@@ -41,7 +41,7 @@ pub struct Report {
     pub memory: Option<Memory>,
     /// The server's resident memory, in the `away` scenario.
     pub away: Option<DetachedMemory>,
-    /// Delivery counts of the whole run, including warm-up and settling, if stanzas are numbered.
+    /// Delivery counts of the whole benchmark, including the warm-up and the final wait, if stanzas are numbered.
     pub balance: Option<DeliveryCounts>,
 }
 
@@ -52,26 +52,26 @@ pub struct Memory {
     pub before: u64,
     /// Bytes with all sessions connected.
     pub with_sessions: u64,
-    /// Bytes after the logouts.
+    /// Resident bytes after the logouts.
     pub after: u64,
-    /// Bytes for each session.
+    /// Resident bytes per idle session.
     pub per_session: u64,
 }
 
 /// Resident memory of the server, in bytes, as clients lose their connections.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct DetachedMemory {
-    /// Before the logins.
+    /// Resident bytes before the logins.
     pub before: u64,
-    /// While they were connected.
+    /// Resident bytes while the clients were connected.
     pub connected: u64,
-    /// When the connections were lost.
+    /// Resident bytes after the clients dropped their connections.
     pub lost: u64,
-    /// With messages queued for the detached sessions.
+    /// Resident bytes with messages queued for the detached sessions.
     pub full: u64,
-    /// Per detached session.
+    /// Resident bytes per detached session.
     pub per_session: u64,
-    /// Per queued message.
+    /// Resident bytes per queued message.
     pub per_message: u64,
 }
 

@@ -9,9 +9,9 @@ use crate::error::BenchError;
 /// A SASL profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Profile {
-    /// RFC 6120 §6.
+    /// Classic SASL (RFC 6120 §6).
     Sasl,
-    /// XEP-0388, with a resource by XEP-0386.
+    /// SASL2 (XEP-0388), with inline resource binding (XEP-0386).
     Sasl2,
 }
 
@@ -62,7 +62,7 @@ impl Profile {
         )
     }
 
-    /// The part of a success that has the additional data.
+    /// Returns the part of a `<success/>` element that holds the mechanism's additional data.
     pub(crate) fn additional(self, success: String) -> Result<String, BenchError> {
         if self == Self::Sasl {
             return Ok(success);

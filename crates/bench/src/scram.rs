@@ -8,10 +8,10 @@ use sha2::{Digest as _, Sha256};
 
 use crate::error::BenchError;
 
-/// With more iterations, key derivation would dominate the generator's CPU time.
+/// The highest iteration count that is accepted. With more, key derivation would dominate the generator's CPU time.
 const MAX_ITERATIONS: u32 = 1_000_000;
 
-/// The hash of the mechanism.
+/// The hash function of a SCRAM mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hash {
     Sha1,
@@ -27,7 +27,7 @@ pub(crate) struct Keys {
     server_key: Vec<u8>,
 }
 
-/// An exchange whose first message was sent.
+/// The client's state in a SCRAM exchange.
 #[derive(Debug)]
 pub(crate) struct Exchange {
     hash: Hash,
@@ -47,7 +47,7 @@ pub(crate) struct ClientFinal {
 // === impl Exchange ===
 
 impl Exchange {
-    /// Begins an exchange: `client-first-message` is [`first`](Self::first).
+    /// Starts a SCRAM exchange. [`first`](Self::first) returns its `client-first-message`.
     pub(crate) fn new(hash: Hash, user: &str, nonce: &str) -> Self {
         let user = user.replace('=', "=3D").replace(',', "=2C");
         Self {
@@ -100,7 +100,7 @@ impl Exchange {
             ));
         }
         if iterations > MAX_ITERATIONS {
-            return Err(BenchError::Scram("the server wants too many iterations"));
+            return Err(BenchError::Scram("the server's iteration count is too high"));
         }
         let fits = |keys: &Keys| keys.salt == salt && keys.iterations == iterations;
         let known = keys.take().filter(fits);

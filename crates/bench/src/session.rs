@@ -44,7 +44,7 @@ pub(crate) struct Session {
     pub(crate) mechanism: &'static str,
 }
 
-/// State shared by all logins of a run.
+/// The options, TLS settings and SCRAM key cache that all logins of a benchmark share.
 #[derive(Debug)]
 pub(crate) struct Login {
     pub(crate) options: Options,
@@ -176,7 +176,7 @@ impl Session {
         }
     }
 
-    /// The next stanza, which has to be an element of this name.
+    /// Receives the next element, and fails unless its name starts with `name`.
     pub(crate) async fn expect(&mut self, name: &'static str) -> Result<String, BenchError> {
         let stanza = self.stanza().await?;
         let element = stanza.strip_prefix('<').unwrap_or_default();
@@ -217,7 +217,7 @@ impl Session {
         self.expect("stream:features").await
     }
 
-    /// Sends the connection number to the relay, and treats the stream as open.
+    /// Sends the account index to the baseline relay, which speaks no XMPP, and treats the stream as open.
     async fn greet_relay(&mut self, index: u32) -> Result<(), BenchError> {
         self.scanner.scan(header("").as_bytes())?;
         self.send(&format!("{index:07}\n")).await
@@ -278,7 +278,7 @@ impl Session {
         if last.is_answered_by(&decoded(&success)?) {
             Ok(())
         } else {
-            Err(BenchError::Scram("the server does not know the password"))
+            Err(BenchError::Scram("wrong server signature: the server does not know the password"))
         }
     }
 
@@ -420,7 +420,7 @@ impl Login {
     }
 }
 
-/// The stream header.
+/// Builds the client's stream header for `domain`.
 pub(crate) fn header(domain: &str) -> String {
     format!(
         "<?xml version='1.0'?><stream:stream to='{domain}' version='1.0' xmlns='jabber:client' \
@@ -428,7 +428,7 @@ pub(crate) fn header(domain: &str) -> String {
     )
 }
 
-/// A fresh nonce.
+/// Generates a random SCRAM nonce.
 pub(crate) fn nonce() -> Result<String, BenchError> {
     let mut bytes = [0; 18];
     getrandom::fill(&mut bytes).map_err(|error| std::io::Error::other(error.to_string()))?;

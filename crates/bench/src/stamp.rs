@@ -1,4 +1,4 @@
-//! The stamp in each measured stanza: run, sender, sequence number and send time.
+//! The stamp in each measured stanza: benchmark run id, sender, sequence number and send time.
 
 use std::io::Write as _;
 
@@ -7,26 +7,26 @@ use memchr::memmem;
 /// The payload of a measured stanza, written as fixed-length text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// The run number, so that stanzas stored from an earlier run are not counted.
+    /// The id of the benchmark run, so that stanzas stored by an earlier run are not counted.
     pub(crate) run: u32,
     /// The sender's account index.
     pub(crate) sender: u32,
-    /// The stanza's number in its flow.
+    /// The stanza's sequence number among those of its sender to this receiver.
     pub(crate) number: u64,
-    /// Nanoseconds since the generator began.
+    /// The send time, in nanoseconds since the generator started.
     pub(crate) nanoseconds: u64,
 }
 
-/// Bytes of a stamp.
+/// The length of a serialised stamp, in bytes.
 pub(crate) const LENGTH: usize = 49;
 
-/// A run's number is less than this: it has eight digits.
+/// Exclusive upper bound of a benchmark run id, which has eight digits.
 pub(crate) const RUNS: u32 = 100_000_000;
 
 // === impl Stamp ===
 
 impl Stamp {
-    /// Appends the stamp.
+    /// Appends the stamp as fixed-length text.
     pub(crate) fn write(self, out: &mut Vec<u8>) {
         let Self {
             run,
@@ -38,7 +38,8 @@ impl Stamp {
         write!(out, "#{run:08} {sender:07} {number:014} {nanoseconds:016}").unwrap_or_default();
     }
 
-    /// Finds this run's stamp after the start tag `tag` in a stanza.
+    /// Finds the stamp after the start tag `tag` in a stanza; `None` if it is missing or belongs to another benchmark
+    /// run.
     pub(crate) fn find(stanza: &[u8], tag: &[u8], run: u32) -> Option<Self> {
         let at = memmem::find(stanza, tag)? + tag.len();
         let stamp = stanza.get(at..at + LENGTH)?.strip_prefix(b"#")?;

@@ -29,12 +29,12 @@ pub(crate) struct Tls {
     name: ServerName<'static>,
 }
 
-/// A connection.
+/// A benchmark client's TCP or TLS connection.
 #[derive(Debug)]
 pub(crate) enum Transport {
     Plain(TcpStream),
     Tls(Box<TlsStream<TcpStream>>),
-    /// Only while TLS is being started.
+    /// A placeholder while the socket is being upgraded to TLS.
     Gone,
 }
 
@@ -63,7 +63,7 @@ impl Tls {
         };
         config.resumption = Resumption::disabled();
         if options.mode == Mode::Tls {
-            // XEP-0368 §3.
+            // Direct TLS uses the ALPN protocol `xmpp-client` (XEP-0368 §3).
             config.alpn_protocols = vec![b"xmpp-client".to_vec()];
         }
         let name = ServerName::try_from(options.domain.clone()).map_err(|error| bad(&error))?;
@@ -71,7 +71,7 @@ impl Tls {
         Ok(Self { connector, name })
     }
 
-    /// Does the handshake.
+    /// Performs the TLS handshake on a plain connection.
     pub(crate) async fn secure(&self, transport: Transport) -> io::Result<Transport> {
         let Transport::Plain(socket) = transport else {
             return Ok(transport);
@@ -125,7 +125,7 @@ impl Transport {
         Ok(Self::Plain(stream))
     }
 
-    /// The version of TLS.
+    /// The negotiated TLS version; `None` without TLS.
     pub(crate) fn tls_version(&self) -> Option<&'static str> {
         let Self::Tls(stream) = self else {
             return None;

@@ -66,7 +66,7 @@ impl WebSocket {
         self.scanner = Scanner::new(&self.limits);
     }
 
-    /// Puts each element into a message of its own (§3.3.3).
+    /// Wraps each element of the client's output in its own WebSocket message (RFC 7395 §3.3.3).
     pub(crate) fn wrap(&mut self, mut said: &[u8], out: &mut BytesMut) -> Result<(), BenchError> {
         while let Some(piece) = self.scanner.scan(said)? {
             let (text, len) = match piece {

@@ -11,13 +11,13 @@ use crate::error::BenchError;
 /// Details of a successful login.
 #[derive(Clone, Copy, Debug)]
 pub struct LoggedIn {
-    /// The server address.
+    /// The address at which the login succeeded.
     pub server: SocketAddr,
-    /// The version of TLS.
+    /// The negotiated TLS version.
     pub tls: &'static str,
-    /// The mechanism of SASL.
+    /// The SASL mechanism that was used.
     pub mechanism: &'static str,
-    /// From connecting until stream management was on.
+    /// The time from connecting until stream management was enabled.
     pub took: Duration,
 }
 

@@ -12,18 +12,18 @@ pub use login::{LoggedIn, login};
 pub use nodes::{Flow, exchange};
 pub use script::run_script;
 
-/// An existing account.
+/// The credentials of an existing account that a check logs in with.
 #[derive(Clone)]
 pub struct Account {
-    /// The part before the `@`.
+    /// The localpart of the account's JID.
     pub user: String,
     /// The domain, which is also the name that the certificate must have.
     pub domain: String,
-    /// Its password.
+    /// The account's password.
     pub password: String,
 }
 
-/// How a check connects.
+/// The TLS options with which a check connects.
 #[derive(Clone, Debug, Default)]
 pub struct Security {
     /// Use direct TLS (XEP-0368) instead of STARTTLS.
@@ -35,7 +35,7 @@ pub struct Security {
 // === impl Account ===
 
 impl Account {
-    /// The harness that logs this account in.
+    /// Builds a benchmark harness that logs in as this account.
     fn harness(&self, security: &Security) -> Result<Harness, BenchError> {
         Harness::new(Options {
             domain: self.domain.clone(),

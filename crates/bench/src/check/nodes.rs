@@ -17,18 +17,18 @@ use crate::stamp::Stamp;
 /// Messages that each side sends per round. A round ends when both have received all of them.
 const MESSAGES_PER_ROUND: u64 = 10;
 
-/// Number of rounds.
+/// Number of rounds in which the two clients exchange messages.
 const ROUNDS: u64 = 10;
 
 /// Messages not received within this time count as lost.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The result for one direction.
+/// The delivery counts and latency of the messages from one node to another.
 #[derive(Clone, Copy, Debug)]
 pub struct Flow {
     /// The node that the messages came from.
     pub from: SocketAddr,
-    /// The node that they went to.
+    /// The node that the messages went to.
     pub to: SocketAddr,
     /// The delivery counts.
     pub balance: DeliveryCounts,
@@ -36,14 +36,14 @@ pub struct Flow {
     pub delay_ms: Percentiles,
 }
 
-/// One side of the exchange.
+/// One of the two clients that exchange messages across nodes.
 struct Participant {
     harness: Harness,
     session: Session,
     node: SocketAddr,
     /// The start of each message to the other side.
     head: String,
-    /// How many messages it has sent.
+    /// How many messages this client has sent.
     sent: u64,
     received: Ledger,
     delay: Latency,
@@ -63,7 +63,7 @@ pub async fn exchange(
         Participant::log_in((one, other), security, here).await?,
         Participant::log_in((other, one), security, there).await?,
     ];
-    // Both sides use the same clock and run number.
+    // Both clients use one harness for their stamps, so that they share the time origin and the run id.
     let clock = ends[0].harness.clone();
     for _ in 0..ROUNDS {
         for end in &mut ends {

@@ -10,7 +10,7 @@ use crate::harness::Harness;
 use crate::options::Command;
 use crate::report::{DetachedMemory, Report};
 
-/// Messages that are sent at once.
+/// How many messages are buffered before each flush.
 const BATCH: u32 = 100;
 
 pub(super) async fn run(

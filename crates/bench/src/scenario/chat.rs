@@ -56,7 +56,7 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
         body,
     } = command.scenario
     else {
-        return Err(BenchError::Options("chat is another scenario"));
+        return Err(BenchError::Options("bug: chat ran with other options"));
     };
     let pairs = command.options.users / 2;
     let (sessions, _) = harness.log_in(0..pairs * 2).await?;

@@ -27,7 +27,8 @@ pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, 
     Ok(Report::new(command, "cycles", done, used).with_latency(&latency))
 }
 
-/// Every `step`th account in turn, until the window closes.
+/// Logs every `step`th account in and out in turn, until the window closes. Returns the count and latency of these
+/// cycles.
 async fn cycles(
     harness: Harness,
     window: Window,

@@ -21,7 +21,7 @@ pub(crate) async fn run(command: &Command) -> Result<Report, BenchError> {
     let harness = Harness::new(command.options.clone())?;
     let work = async {
         match command.scenario {
-            Scenario::Accounts => Err(BenchError::Options("accounts need no server")),
+            Scenario::Accounts => Err(BenchError::Options("bug: `accounts` is not a benchmark")),
             Scenario::Rosters => Box::pin(rosters::run(&harness, command)).await,
             Scenario::Login => Box::pin(login::run(&harness, command)).await,
             Scenario::Idle { warm_up_logins } => {

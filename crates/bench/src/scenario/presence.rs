@@ -21,7 +21,7 @@ use crate::stamp::Stamp;
 /// Delivery feedback from the receivers to one sender.
 #[derive(Debug, Default)]
 struct DeliveryFeedback {
-    /// How many of its statuses its contacts have received in total.
+    /// How many of the sender's status updates its contacts have received in total.
     count: AtomicU64,
     changed: Notify,
 }
@@ -39,7 +39,7 @@ struct Member {
     latency: Latency,
 }
 
-/// The results of an account.
+/// The results of one account in the presence scenario.
 struct MemberResult {
     index: u32,
     sent: u64,
@@ -121,7 +121,7 @@ impl Member {
         let ring = self.ring.clone();
         let place = usize::try_from(self.index).ok();
         let Some(own) = place.and_then(|place| ring.get(place)) else {
-            return Err(BenchError::Options("there is no such account"));
+            return Err(BenchError::Options("bug: account index out of range"));
         };
         loop {
             let now = Instant::now();
@@ -130,7 +130,7 @@ impl Member {
                 self.put(now);
                 self.session.flush().await?;
             }
-            // Keep reading until the deadline: the others may still have stanzas in flight.
+            // Keep reading until the deadline: the other accounts may still have stanzas in flight.
             if now >= self.window.deadline {
                 return Ok(self.into_found());
             }

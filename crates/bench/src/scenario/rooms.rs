@@ -17,7 +17,7 @@ use crate::report::Report;
 use crate::session::Session;
 use crate::stamp::Stamp;
 
-/// The options of the scenario.
+/// The options of the `rooms` scenario.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoomOptions<'a> {
     pub(super) size: u32,
@@ -27,12 +27,12 @@ pub(super) struct RoomOptions<'a> {
     pub(super) unannounced: bool,
 }
 
-/// Delivery feedback from a room's occupants to its speaker.
+/// Delivery feedback from a room's occupants to the one occupant that sends.
 #[derive(Debug, Default)]
 struct RoomFeedback {
-    /// How many of the speaker's messages the occupants have received in total.
+    /// How many of the sender's messages the occupants have received in total.
     count: AtomicU64,
-    /// How many messages the speaker has sent.
+    /// How many messages the sender has sent.
     sent: AtomicU64,
     changed: Notify,
 }
@@ -51,7 +51,7 @@ struct Occupant {
     ledger: Ledger,
     latency: Latency,
     done: u64,
-    /// When the speaker last sent a message, and the longest wait until all occupants had one.
+    /// When this occupant last sent a message, if it is the room's sender.
     spoke: Option<Instant>,
     pause: Duration,
 }
@@ -114,7 +114,7 @@ pub(super) async fn run(
     Ok(report.with_pauses(&pauses))
 }
 
-/// The address of a room.
+/// The JID of the benchmark room with this number.
 fn room(harness: &Harness, number: u32, service: &str) -> String {
     format!("bench{}-{number}@{service}", harness.run)
 }

@@ -22,7 +22,7 @@ const ROSTER: &str = "<iq type='get' id='roster'><query xmlns='jabber:iq:roster'
 const SUBSCRIPTION_TIMEOUT: Duration = Duration::from_secs(300);
 /// How often an account checks its roster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// How many missing subscriptions it retries on each check.
+/// How many missing subscriptions an account retries on each roster check.
 const RETRIES_PER_POLL: usize = 5;
 
 pub(super) async fn run(harness: &Harness, command: &Command) -> Result<Report, BenchError> {
@@ -51,7 +51,8 @@ async fn befriend(
     let options = harness.options();
     let users = options.users;
     let mut everybody = done.subscribe();
-    // Requests arrive after the initial presence (RFC 6121 §3.1.3), and none may be missed.
+    // Fetch the roster before sending initial presence: subscription requests follow that presence (RFC 6121 §3.1.3),
+    // and waiting for the roster would discard them.
     let roster = session.ask("roster", ROSTER).await?;
     session.output.extend_from_slice(b"<presence/>");
     let mut ready = is_ready(&mutual(&roster), options);
@@ -93,7 +94,7 @@ async fn befriend(
         }
         if Instant::now() > deadline {
             return Err(BenchError::Unprepared(
-                "the server does not complete the subscriptions",
+                "timed out waiting for the server to complete the presence subscriptions",
             ));
         }
         tokio::select! {
@@ -115,7 +116,7 @@ fn take(session: &mut Session) -> Result<Option<String>, BenchError> {
     let mut roster = None;
     session.stanzas(|stanza| {
         agree(stanza, &mut answers);
-        // The answer to the request for it; pushes come with ids of their own (RFC 6121 §2.1.6).
+        // Match the roster result by its id; roster pushes have other ids (RFC 6121 §2.1.6).
         let ids = [&b"id='roster'"[..], b"id=\"roster\""];
         let is_answer = ids.iter().any(|id| memmem::find(stanza, id).is_some());
         if stanza.starts_with(b"<iq") && is_answer {

@@ -16,13 +16,13 @@ use crate::report::Report;
 use crate::session::Session;
 use crate::stamp::Stamp;
 
-/// The interval between the writer's batches.
+/// The interval between the sender's batches of messages.
 const TICK: Duration = Duration::from_millis(10);
 
 /// How soon a client that cannot connect tries again.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// A receiving client.
+/// A client that receives messages, and resumes its stream on another node when its connection is lost.
 struct ResumingClient {
     harness: Harness,
     window: Window,
@@ -34,7 +34,7 @@ struct ResumingClient {
     count: u64,
 }
 
-/// The writer's totals. It sends to all other accounts in turn.
+/// The totals of the account that sends to all other accounts in turn.
 struct WriterTotals {
     /// Messages that the server acknowledged.
     acknowledged: u64,
@@ -174,7 +174,7 @@ impl ResumingClient {
     async fn run(mut self) -> Self {
         self.be_available().await;
         while Instant::now() < self.window.deadline {
-            // Some may have arrived together with `<resumed/>`.
+            // Process buffered stanzas before waiting: some may have arrived together with `<resumed/>`.
             let read = match self.read() {
                 Ok(()) => tokio::select! {
                     filled = self.session.fill() => filled,
