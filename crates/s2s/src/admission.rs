@@ -56,7 +56,7 @@ pub(crate) struct InboundConnection {
     pub(crate) leave: Arc<Notify>,
 }
 
-/// A connection's slot within the limits; released on drop.
+/// Counts one inbound connection against the connection limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     admission: Arc<Admission>,
@@ -64,7 +64,7 @@ pub(crate) struct ConnectionSlot {
     peer: SocketAddr,
 }
 
-/// A slot for one dialback verification; released on drop.
+/// Counts one running dialback verification against the limits until it is dropped.
 #[derive(Debug)]
 pub(crate) struct VerificationSlot(Arc<Admission>, Network);
 

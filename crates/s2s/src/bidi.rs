@@ -11,7 +11,8 @@ use crate::pair::Pair;
 pub(crate) const FEATURE: &str = "urn:xmpp:features:bidi";
 pub(crate) const NAMESPACE: &str = "urn:xmpp:bidi";
 
-/// The free inbound bidirectional streams, by remote domain. Each carries one route at a time.
+/// The inbound bidirectional streams that are free for our stanzas, by remote domain. Each serves one outbound
+/// queue at a time.
 #[derive(Debug, Default)]
 pub(crate) struct BidiStreams {
     free: Mutex<HashMap<String, Vec<BidiStream>>>,
@@ -19,14 +20,14 @@ pub(crate) struct BidiStreams {
     added: Notify,
 }
 
-/// A stream that can carry our stanzas.
+/// An inbound stream on which this server may also send stanzas (XEP-0288).
 #[derive(Clone, Debug)]
 pub(crate) struct BidiStream {
     /// The stream's id for resumption.
     pub(crate) id: Option<String>,
     /// The local domains that the stream may send for.
     pub(crate) locals: Vec<String>,
-    /// The channel to the connection's task.
+    /// Channel that asks the connection's task to send the stanzas of an outbound queue.
     pub(crate) orders: mpsc::Sender<SendOrder>,
 }
 
@@ -54,7 +55,8 @@ impl BidiStreams {
         }
     }
 
-    /// Passes the order to a suitable stream, or returns it if there is none. With `id`, only that stream qualifies.
+    /// Passes a send request to a free stream that is authenticated for `pair`, or returns the request if there is
+    /// none. With `id`, only the stream with that resumption id qualifies.
     pub(crate) fn carry(
         &self,
         pair: &Pair,

@@ -1,4 +1,4 @@
-//! Block lists of remote users and domains, in the format that providers share.
+//! Block lists of remote users and domains, in the format of the public lists that XMPP operators share.
 
 use std::collections::HashSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -21,10 +21,10 @@ pub(crate) struct BlockList {
 /// An unusable block list file.
 #[derive(Debug, thiserror::Error)]
 pub enum BlockListError {
-    /// The file cannot be read.
+    /// A block list file cannot be read.
     #[error("federation.block_lists: {0} cannot be read: {1}")]
     Unreadable(PathBuf, String),
-    /// A line is not a valid entry.
+    /// A line of a block list file is not a valid entry.
     #[error("federation.block_lists: line {1} of {0} is not a domain, a JID or a SHA-256 hash")]
     Malformed(PathBuf, usize),
 }
@@ -53,7 +53,7 @@ impl BlockListFiles {
         }
     }
 
-    /// A live handle to the current block list.
+    /// A handle to the block list that follows reloads.
     pub(crate) fn holds(&self) -> Settings<BlockList> {
         self.holds.clone()
     }
@@ -109,7 +109,7 @@ impl BlockList {
         self.named.len() + self.hashed.len()
     }
 
-    /// Removes an entry; false if it was not listed.
+    /// Removes an entry from the block list; false if it was not listed.
     pub(crate) fn remove(&mut self, entry: &str) -> bool {
         match hash(entry) {
             Some(hash) => self.hashed.remove(&hash),
@@ -117,7 +117,7 @@ impl BlockList {
         }
     }
 
-    /// Adds an entry; false if it is malformed.
+    /// Adds an entry to the block list; false if the entry is malformed.
     pub(crate) fn add(&mut self, entry: &str) -> bool {
         if let Some(hash) = hash(entry) {
             self.hashed.insert(hash);

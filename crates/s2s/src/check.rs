@@ -13,15 +13,15 @@ use crate::opening::Purpose;
 use crate::pair::Pair;
 use crate::resolver::NotFound;
 
-/// The stream id for the dialback key by which this server recognises itself. No real stream has it.
+/// The made-up stream id in the dialback key with which the check recognises this server. No real stream has it.
 const STREAM_ID: &str = "s2s-check";
 
 /// Opens a stream from `local` to `remote`, then connects to `local` as `remote` would.
 ///
-/// `tell` receives each step and each warning.
+/// The callback `tell` receives a line of text for each step and each warning.
 ///
 /// # Errors
-/// Why one of the two directions does not work.
+/// A description of why the outbound stream or the return path does not work.
 pub async fn check(
     config: &Federation,
     identity: Identity,
@@ -99,7 +99,7 @@ async fn return_path(
     };
     let talked = match connect::begin(connector, &Pair::new(remote, local), purpose, tell).await {
         Ok(talked) => talked,
-        // With split DNS, other servers get a different answer.
+        // With split DNS, other servers may get a public address for our domain, so this is not a failure.
         Err(ConnectError::NotFound(NotFound::Private(address))) => {
             tell(format!(
                 "warning: not tested, because {local} resolves to the private address {address} from here"
@@ -116,7 +116,9 @@ async fn return_path(
     };
     connect::dismiss(talked.socket).await;
     if talked.step != NegotiationStep::Verdict(Verdict::Valid) {
-        return Err("its DNS records lead to a different server".to_owned());
+        return Err(format!(
+            "the DNS records of {local} lead to a different server"
+        ));
     }
     if !talked.opening.is_peer_proven() {
         tell(format!(

@@ -109,7 +109,7 @@ pub struct Federation {
 /// An invalid `[federation]` setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
-    /// A limit is zero.
+    /// The named limit is set to zero.
     #[error("federation.{0} must be at least 1")]
     Nothing(&'static str),
     /// `idle_seconds` is too large.

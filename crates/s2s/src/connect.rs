@@ -33,7 +33,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Negotiation timeout for one server while other addresses remain to be tried.
 const NEGOTIATION_TIMEOUT_PER_SERVER: Duration = Duration::from_secs(10);
 
-/// The result of a successful negotiation.
+/// An outbound TLS connection whose stream negotiation has succeeded.
 pub(crate) struct Negotiated {
     pub(crate) socket: TlsStream<TcpStream>,
     identity: ServerIdentity,
@@ -41,10 +41,10 @@ pub(crate) struct Negotiated {
     pub(crate) step: NegotiationStep,
 }
 
-/// A stream to open.
+/// The domains and the purpose of an outbound stream that is to be opened.
 struct ConnectRequest<'a> {
     pair: &'a Pair,
-    /// `pair` as it is written on the stream.
+    /// The domains of `pair` as they are written on the stream, which may be in punycode.
     spelled: Pair,
     purpose: Purpose,
     tell: ProgressCallback<'a>,
@@ -53,7 +53,7 @@ struct ConnectRequest<'a> {
 /// Callback that receives progress messages.
 pub(crate) type ProgressCallback<'a> = &'a (dyn Fn(String) + Sync);
 
-/// The point that the negotiation has reached.
+/// The point that the negotiation of an outbound stream has reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NegotiationStep {
     Tls,
@@ -66,17 +66,17 @@ pub(crate) enum NegotiationStep {
 pub(crate) enum ConnectError {
     #[error(transparent)]
     NotFound(#[from] NotFound),
-    #[error("cannot connect to any of its addresses: {0}")]
+    #[error("cannot connect to any address of the remote server: {0}")]
     Unreachable(io::Error),
     #[error("TLS handshake failed: {0}")]
     Tls(io::Error),
-    #[error("its certificate: {0}")]
+    #[error("the remote server's certificate fails the DANE check: {0}")]
     Unpublished(IdentityError),
     #[error(transparent)]
     Refused(#[from] NegotiationError),
-    #[error("the connection broke: {0}")]
+    #[error("the connection broke during stream negotiation: {0}")]
     Broken(#[from] io::Error),
-    #[error("timed out")]
+    #[error("connecting to the remote server timed out")]
     Late,
 }
 
@@ -94,7 +94,7 @@ pub(crate) async fn open(
         ..
     } = talked;
     let stream = opening.finish(Box::new(move |domain| identity.proves(domain).is_ok()));
-    // `None` means that the negotiation did not finish.
+    // `finish` returns `None` if the negotiation stopped before the stream was ready.
     let stream = stream.ok_or_else(|| io::Error::from(io::ErrorKind::ConnectionReset))?;
     Ok((BufferedSocket::new(socket), stream))
 }
@@ -103,7 +103,8 @@ fn quietly(step: String) {
     tracing::debug!("{step}");
 }
 
-/// Asks the authoritative server whether the key of a claim, sent on the stream `id`, is its own (XEP-0220 §2.1.2).
+/// Asks the authoritative server of the claimed domain whether it issued the dialback key that arrived on the stream
+/// `id` (XEP-0220 §2.1.2).
 pub(crate) async fn verify(
     connector: &Connector,
     claim: &Claim,
@@ -128,15 +129,15 @@ pub(crate) async fn verify(
 
 /// Closes a stream that is no longer needed.
 pub(crate) async fn dismiss(mut socket: TlsStream<TcpStream>) {
-    // Errors do not matter: the peer sees the connection close.
+    // Write errors are ignored, because the peer sees the connection close in any case.
     drop(socket.write_all(b"</stream:stream>").await);
     drop(socket.shutdown().await);
 }
 
-/// Connects to the server of `pair.remote` and negotiates until `purpose` is served.
+/// Connects to the server of `pair.remote` and negotiates until stanzas may be sent or a dialback key is verified.
 ///
-/// A server that does not know its internationalised domain in Unicode is asked again with A-labels: see
-/// [`spelled`](crate::header::spelled). That needs no memory of the peer, so it works on every node.
+/// If the peer answers `host-unknown` to an internationalised domain in Unicode, this retries in punycode: see
+/// [`spelled`](crate::header::spelled). Retrying needs no stored state about the peer, so it works on every node.
 pub(crate) async fn begin(
     connector: &Connector,
     pair: &Pair,
@@ -165,7 +166,7 @@ async fn resolve_and_negotiate(
 ) -> Result<Negotiated, ConnectError> {
     let mut time_limit = Duration::from_secs(connector.stream.get().negotiation_timeout_seconds);
     if let Purpose::Verify { .. } = request.purpose {
-        // Leave time to send the verdict before the claiming peer's own timeout.
+        // Leave time to send the dialback result before the peer that asked for it times out.
         time_limit = time_limit * 2 / 3;
     }
     let deadline = Instant::now() + time_limit;
@@ -202,7 +203,7 @@ async fn negotiate(
         if targets.ready.is_empty() && targets.refill().await.is_err() {
             return Err(failure);
         }
-        tell(format!("{failure}; there are other addresses"));
+        tell(format!("{failure}; trying the server's other addresses"));
     }
 }
 
@@ -219,12 +220,12 @@ async fn try_next(
     if targets.is_exhausted() {
         return talking.await;
     }
-    // A load balancer accepts connections even without a server behind it.
+    // Limit the time per address: a load balancer accepts connections even if no server behind it will answer.
     let talked = timeout(NEGOTIATION_TIMEOUT_PER_SERVER, talking).await;
     talked.unwrap_or(Err(ConnectError::Late))
 }
 
-/// Negotiates with one server.
+/// Negotiates TLS and authentication on a TCP connection to one address of the remote server.
 async fn talk(
     connector: &Connector,
     request: &ConnectRequest<'_>,
@@ -252,7 +253,7 @@ async fn talk(
     let names: Vec<&str> = std::iter::once(&**remote).chain(host).collect();
     let mut proven = identity.proves(remote);
     if !target.published.is_empty() {
-        // RFC 7673 §4.2: only the TLSA records decide.
+        // RFC 7673 §4.2: if the domain has TLSA records, they alone decide whether the certificate is accepted.
         let published = identity.is_published(&target.published, &names);
         published.map_err(ConnectError::Unpublished)?;
         proven = Ok(());
@@ -262,8 +263,8 @@ async fn talk(
         proven = identity.proves(host).or(proven);
     }
     tell(match &proven {
-        Ok(()) => format!("its certificate proves {remote}"),
-        Err(reason) => format!("its certificate does not prove {remote}: {reason}"),
+        Ok(()) => format!("the peer's certificate proves {remote}"),
+        Err(reason) => format!("the peer's certificate does not prove {remote}: {reason}"),
     });
     opening.secured(proven.is_ok(), &mut effects);
     let step = drive(&mut stream, &mut opening, effects).await?;

@@ -29,7 +29,7 @@ pub(crate) struct S2sContext {
     pub(crate) connector: Connector,
     /// Receives inbound stanzas for routing.
     pub(crate) inlet: Arc<dyn ServiceInlet>,
-    /// The other nodes, if there are any.
+    /// The other nodes of the cluster; `None` on a single node.
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
     pub(crate) clock: Clock,
     pub(crate) scope: TaskScope,
@@ -47,7 +47,7 @@ pub(crate) struct S2sContext {
 // === impl S2sContext ===
 
 impl S2sContext {
-    /// Sends a notice to the other nodes.
+    /// Sends a federation notice (a suspension or a block list update) to the other cluster nodes.
     pub(crate) fn notify_peers(&self, notice: &Notice) {
         let Some(nodes) = &self.nodes else { return };
         for node in nodes.others() {

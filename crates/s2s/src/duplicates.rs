@@ -19,7 +19,7 @@ use crate::pair::{Pair, Pairs};
 /// Messages remembered per domain pair, and for how long: longer than it takes to detect a crashed node.
 const MAX_MESSAGES_PER_PAIR: usize = 2048;
 const DUPLICATE_WINDOW: Duration = Duration::from_secs(180);
-/// How many pairs are remembered.
+/// Maximum number of domain pairs whose recent messages are remembered.
 const MAX_PAIRS: usize = 4096;
 
 /// Recently received messages, by domain pair.
@@ -36,7 +36,7 @@ struct RecentMessages {
     used: Instant,
 }
 
-/// When and on which stream a message last arrived, how often it was sent before, and whether it is settled.
+/// When and on which stream a message last arrived, how often it was sent before, and whether it is still in flight.
 #[derive(Clone, Debug)]
 struct SeenMessage {
     at: Instant,
@@ -45,14 +45,14 @@ struct SeenMessage {
     settling: WeakInFlight,
 }
 
-/// The stanzas to dispatch, and the originals of dropped duplicates, which must settle before the batch is
-/// acknowledged.
+/// The stanzas to dispatch, and the in-flight originals of dropped duplicates. The batch is acknowledged only after
+/// those originals are delivered, stored or bounced.
 pub(crate) type FilteredBatch = (Vec<(Stanza, Option<IngressId>)>, Vec<WeakInFlight>);
 
 // === impl DuplicateFilter ===
 
 impl DuplicateFilter {
-    /// Allocates a stream number.
+    /// Allocates the number by which the duplicate filter tells a new stream from earlier ones.
     pub(crate) fn stream(&self) -> u64 {
         self.last.fetch_add(1, Ordering::Relaxed)
     }
@@ -69,7 +69,7 @@ impl DuplicateFilter {
         }
     }
 
-    /// Drops duplicates, and gives the other messages ids that are the same on every node.
+    /// Drops duplicate messages, and gives the other messages deduplication ids that are the same on every node.
     pub(crate) fn filter_batch(
         &self,
         stanzas: Vec<Stanza>,
@@ -140,7 +140,8 @@ impl RecentMessages {
         }
     }
 
-    /// Returns how often the message was sent before, or `Err` with the original's settling if it is a duplicate.
+    /// Records a message and returns how often it was sent before. For a duplicate, returns `Err` with a handle that
+    /// shows whether the original is still in flight.
     fn bring(
         &mut self,
         message: u64,

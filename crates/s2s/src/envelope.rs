@@ -11,10 +11,10 @@ const ROUTING_ATTRIBUTES: [&[u8]; 4] = [b"from", b"to", b"id", b"type"];
 /// Longer attributes are left out. A JID has at most 3071 bytes, and escaping can make it six times as long.
 const MAX_ATTRIBUTE_BYTES: usize = 20 * 1024;
 
-/// A stanza without its payload.
+/// The addresses, id and type of a rejected stanza, without its payload.
 #[derive(Debug)]
 pub(crate) struct Envelope {
-    /// An address whose localpart or resourcepart is refused here is reduced to its domain.
+    /// The stanza without payload. An address with an invalid localpart or resourcepart is reduced to its domain.
     pub(crate) stanza: Stanza,
     pub(crate) is_from_malformed: bool,
     pub(crate) is_to_malformed: bool,
@@ -44,14 +44,14 @@ impl Envelope {
         })
     }
 
-    /// Whether the sender gets a stanza error.
+    /// Whether the sender of the rejected stanza gets a stanza error.
     ///
     /// Presence gets none, because a room removes an occupant who answers another occupant's presence with an error.
     pub(crate) fn is_answered(&self) -> bool {
         !self.is_from_malformed && !matches!(self.stanza.kind, Kind::Presence(_))
     }
 
-    /// Whether a local requester waits for this stanza.
+    /// Whether the rejected stanza is an IQ response for which a local requester is waiting.
     pub(crate) fn is_awaited(&self) -> bool {
         let is_response = matches!(self.stanza.kind, Kind::Iq(IqType::Result | IqType::Error));
         is_response && !self.is_from_malformed && !self.is_to_malformed

@@ -1,7 +1,7 @@
 //! Logs why streams with other servers fail.
 //!
-//! The log limits the rate of each statement. Events that come in floods have statements of their own, so they cannot
-//! hide these.
+//! Logging is rate-limited per call site. Frequent events are logged from other call sites, so that they cannot use
+//! up the allowance of these failures.
 
 use std::fmt::Display;
 use std::net::SocketAddr;

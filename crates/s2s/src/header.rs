@@ -19,15 +19,16 @@ pub(crate) struct PeerHeader {
     pub(crate) from: Option<String>,
     /// The local domain, normalised.
     pub(crate) to: Option<String>,
-    /// `from` and `to` as they are sent back: see [`spelled`].
+    /// `from` and `to` in the peer's spelling (Unicode or punycode), for our reply: see [`spelled`].
     pub(crate) spelled_from: Option<String>,
     pub(crate) spelled_to: Option<String>,
     pub(crate) id: Option<String>,
-    /// Whether features follow (§4.7.5).
+    /// Whether the peer's stream version is at least 1.0, so that it supports stream features (RFC 6120 §4.7.5).
     pub(crate) has_features: bool,
     lang: Option<Arc<str>>,
     declared: StreamNamespaces,
-    /// `declared` with `jabber:client` in place of `jabber:server`, so that stanzas need no rewriting.
+    /// The peer's namespace declarations with `jabber:client` in place of `jabber:server`. Parsing under them turns
+    /// stanzas into client stanzas without rewriting them.
     as_of_client: StreamNamespaces,
 }
 
@@ -123,7 +124,7 @@ pub(crate) fn prepared(domain: &str) -> Result<String, rookery_stanza::JidError>
     BareJid::parse(domain).map(|jid| jid.domain().to_owned())
 }
 
-/// The prepared domain, but with A-labels if the peer wrote it in ASCII.
+/// Normalises a domain, but keeps it in punycode (A-labels) if the peer wrote it in ASCII.
 ///
 /// RFC 7622 §3.2.1 requires U-labels. Prosody and ejabberd do not convert, so a host configured as `xn--…` knows only
 /// that name.

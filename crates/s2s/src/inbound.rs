@@ -1,4 +1,5 @@
-//! The receiving half of a stream: dispatches stanzas to their homes and acknowledges the settled ones (XEP-0198).
+//! The receiving half of a stream: dispatches stanzas to their homes, and acknowledges them (XEP-0198) once they are
+//! delivered, stored or bounced.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -20,10 +21,11 @@ use crate::pubsub_block_lists;
 use crate::received::{RESUME_TIMEOUT, ReceivedStanzas, settled};
 use crate::stream::Stream;
 
-/// Read-ahead on a bidirectional stream that is out of credit, needed to reach the peer's acks behind its stanzas.
+/// How far a bidirectional stream keeps reading beyond its in-flight limit. The peer's acks may be queued behind its
+/// stanzas, so reading must not stop at once.
 const MAX_READ_AHEAD_BYTES: usize = 1024 * 1024;
 
-/// Stanzas dispatched per batch, which bounds how far a stream overdraws its credit.
+/// Stanzas dispatched per batch, which bounds how far a stream can exceed its in-flight limit.
 const DISPATCH_BATCH_SIZE: usize = 64;
 
 /// How long after its last stanza a peer is expected to send more.
@@ -39,7 +41,7 @@ pub(crate) struct InboundHalf {
     pub(crate) received: Arc<Mutex<ReceivedStanzas>>,
     /// The stream's number, for duplicate detection.
     number: u64,
-    /// Read but not yet dispatched.
+    /// Stanzas that were read but not yet dispatched.
     held: VecDeque<InboundStanza>,
     held_bytes: usize,
     /// The rate limiters, and until when reading is paused.
@@ -82,7 +84,7 @@ impl InboundHalf {
         self.resumable.as_deref()
     }
 
-    /// Completes when reading may continue; never while too much is held.
+    /// Completes when reading may continue. Never completes while too many received stanzas await dispatch.
     pub(crate) fn may_read(&self, is_bidirectional: bool) -> impl Future<Output = ()> + use<> {
         let paused = self.paused;
         let has_room =
@@ -97,7 +99,7 @@ impl InboundHalf {
         }
     }
 
-    /// Completes when held stanzas can be dispatched; never if there are none.
+    /// Completes when the in-flight limit allows buffered stanzas to be dispatched; never if there are none.
     pub(crate) fn may_dispatch(&self) -> impl Future<Output = ()> + use<> {
         let held = (!self.held.is_empty()).then(|| Arc::clone(&self.credit));
         async move {
@@ -131,7 +133,7 @@ impl InboundHalf {
         self.held.push_back(said);
     }
 
-    /// Dispatches held stanzas until the credit is used up. False if another connection has resumed the stream.
+    /// Dispatches buffered stanzas up to the in-flight limit. False if another connection has resumed the stream.
     pub(crate) fn dispatch(&mut self) -> bool {
         while !self.held.is_empty() && self.credit.is_within_limit() {
             if !self.dispatch_first(DISPATCH_BATCH_SIZE) {
@@ -151,7 +153,7 @@ impl InboundHalf {
             match said {
                 Ok(stanza) => stanzas.push(stanza),
                 Err(fault) => {
-                    // Dispatch the earlier stanzas first, to keep the count in order.
+                    // Dispatch the stanzas before the rejected one first, so that acks count them in order.
                     if !self.submit(std::mem::take(&mut stanzas))
                         || !self.received.lock().take(1, Vec::new())
                     {
@@ -162,7 +164,7 @@ impl InboundHalf {
             }
         }
         if self.held.is_empty() {
-            // An idle stream keeps no large list.
+            // Free the buffer's memory, because the stream may stay idle for long.
             self.held = VecDeque::new();
         }
         self.submit(stanzas)
@@ -181,7 +183,7 @@ impl InboundHalf {
         let (tracker, new) = (InFlight::default(), stanzas.len());
         let mut received = self.received.lock();
         if received.is_taken() {
-            // The peer has resumed the stream on another connection and resends them there.
+            // The peer has resumed the stream on another connection and resends these stanzas there.
             return false;
         }
         let by = (self.number, self.heard);
@@ -201,7 +203,7 @@ impl InboundHalf {
             stanzas: brought.len(),
             bytes: brought.iter().map(|(stanza, _)| stanza.size()).sum(),
         };
-        // The deadline starts now: a stanza may have been held for long, and homes refuse overdue ones.
+        // Start the processing deadline now: homes refuse overdue stanzas, and these may have waited long.
         let permit = self.credit.take(load, self.context.clock.now().into_std());
         let permit = permit.by(&tracker);
         drop(tracker);
@@ -223,12 +225,12 @@ impl InboundHalf {
         }
     }
 
-    /// Records an ack request (§4).
+    /// Records an ack request from the peer (XEP-0198 §4).
     pub(crate) fn ask(&self) {
         self.received.lock().ask(self.held.len());
     }
 
-    /// Whether an acknowledgement would cover everything that was read, or the stream has none.
+    /// Whether every stanza read so far could be acknowledged now. Always true without stream management.
     pub(crate) fn is_settled(&self) -> bool {
         !self.is_managed || self.held.is_empty() && self.received.lock().is_settled()
     }
@@ -237,17 +239,17 @@ impl InboundHalf {
         self.received.lock().is_asked()
     }
 
-    /// The ack to send, once all stanzas that preceded the request are settled.
+    /// The ack to send, once all stanzas before the peer's ack request are delivered, stored or bounced.
     pub(crate) fn acknowledgement(&self) -> Option<String> {
         self.received.lock().answer().map(acknowledgement)
     }
 
-    /// Ends the input and returns the final ack.
+    /// Stops receiving and returns the final ack for the peer.
     ///
-    /// Dispatches the held stanzas regardless of credit, so that the next stream cannot overtake them. Then waits
-    /// briefly for them to settle, so that the peer does not resend them.
+    /// Dispatches the buffered stanzas despite the in-flight limit, so that the next stream cannot overtake them.
+    /// Then waits briefly until they are processed and can be acknowledged, so that the peer does not resend them.
     pub(crate) async fn finish(&mut self) -> Option<String> {
-        // A stopping node may have no time to settle the rest. The peer resends unacknowledged stanzas.
+        // A stopping node may have no time to process the buffered stanzas. It leaves them for the peer to resend.
         let is_left = self.is_managed && self.context.drain.is_draining();
         if !(is_left || self.dispatch_first(usize::MAX)) || !self.is_managed {
             return None;
@@ -257,7 +259,7 @@ impl InboundHalf {
         (!received.is_taken()).then(|| acknowledgement(received.settled()))
     }
 
-    /// Handles the peer's `<enable/>` (§3) and returns the response.
+    /// Handles the peer's `<enable/>` (XEP-0198 §3) and returns the response.
     pub(crate) fn enable(&mut self, stream: &Stream, can_resume: bool) -> Vec<u8> {
         let (namespace, id) = (ns::STREAM_MANAGEMENT, stream.id());
         if let Some(earlier) = self.resumable.take() {
@@ -278,14 +280,14 @@ impl InboundHalf {
 
     /// Starts counting stanzas for stream management.
     pub(crate) fn count_anew(&mut self) -> Arc<Mutex<ReceivedStanzas>> {
-        // Earlier stanzas are not counted.
+        // Dispatch the buffered stanzas first: they arrived before stream management began and must not be counted.
         self.dispatch_first(usize::MAX);
         self.received = Arc::new(Mutex::new(ReceivedStanzas::of(self.number)));
         self.is_managed = true;
         Arc::clone(&self.received)
     }
 
-    /// Takes over the counts of an earlier stream (§5). Returns the number of stanzas received on it.
+    /// Takes over the counts of the stream being resumed (XEP-0198 §5). Returns the number of stanzas received on it.
     pub(crate) fn take_over(&mut self, earlier: &Mutex<ReceivedStanzas>) -> u32 {
         let mut received = earlier.lock().take_over();
         let count = received.settled();
@@ -295,12 +297,13 @@ impl InboundHalf {
         count
     }
 
-    /// Starts afresh after resumption failed: new stanzas may duplicate those of the earlier stream.
+    /// Takes a new stream number after resumption failed, so that stanzas which the peer resends count as duplicates.
     pub(crate) fn begin(&mut self) {
         (self.is_managed, self.number) = (false, self.context.repeats.stream());
     }
 
-    /// Handles the peer's `<resume/>`, once the earlier stanzas are settled. `None` if the stream is unknown.
+    /// Answers the peer's `<resume/>`, after waiting for the earlier stream's stanzas to be processed. `None` if the
+    /// stream id is unknown.
     pub(crate) async fn resume(&mut self, stream: &Stream, id: &str) -> Option<Vec<u8>> {
         let (namespace, context) = (ns::STREAM_MANAGEMENT, Arc::clone(&self.context));
         let streams = &context.streams;
@@ -363,7 +366,7 @@ fn size(said: &InboundStanza) -> usize {
     said.as_ref().unwrap_or_else(|fault| &fault.stanza).size()
 }
 
-/// Waits until there is credit for more.
+/// Waits until the stream is below its limit of in-flight stanzas and bytes.
 async fn available(credit: &Credit) {
     let has_credit = |cx: &mut Context<'_>| {
         if credit.available(cx.waker()) {

@@ -148,7 +148,7 @@ async fn serve(
     connection.run().await
 }
 
-/// Logs a failure of the stream.
+/// Callback that logs why an inbound stream failed.
 type Log<'a> = &'a (dyn Fn(&Stream, &str) + Sync);
 
 /// Runs the plaintext stream until the peer starts TLS; false if it never does.
@@ -167,7 +167,7 @@ async fn begins_tls(socket: &mut TcpStream, stream: &mut Stream, log: Log<'_>) -
     }
 }
 
-/// Carries out the effects. Returns whether TLS starts now, or `None` while that is undecided.
+/// Performs the I/O that the plaintext stream asks for. Returns whether TLS starts now, or `None` while undecided.
 async fn carry_out(
     socket: &mut TcpStream,
     stream: &Stream,

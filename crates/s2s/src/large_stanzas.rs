@@ -13,11 +13,12 @@ use tokio::time::Instant;
 /// Every server accepts stanzas of this size (RFC 6120 §13.12, rule 4).
 pub(crate) const ALWAYS_ACCEPTED_BYTES: usize = 10_000;
 
-/// Limits in use are at least this, so a held stanza up to this size never makes a larger one wait.
+/// Stanza size limits in practice are at least this large. A stanza of up to this size is therefore not suspected,
+/// and larger ones need not wait for its hold to end.
 const USUALLY_ACCEPTED_BYTES: usize = 128 * 1024;
 
-/// A stanza is held for this long, plus the time that a peer needs to read it at 100 kB per second, as ejabberd's
-/// shaper does.
+/// A large stanza is kept after writing, in case the peer refuses it. The hold lasts this long, plus the time to read
+/// the stanza at 100 kB per second, the rate of ejabberd's shaper.
 const BASE_HOLD: Duration = Duration::from_secs(2);
 const HOLD_PER_BYTE: Duration = Duration::from_micros(10);
 
@@ -27,9 +28,9 @@ const REFUSAL_TTL: Duration = Duration::from_secs(600);
 /// The peer's stanza size limit, as far as it is known.
 #[derive(Debug, Default)]
 pub(crate) struct LargeStanzas {
-    /// The largest size that was held without an error.
+    /// Size of the largest stanza that was written without the peer refusing it.
     accepted: usize,
-    /// The largest size that is being held; 0 if none is.
+    /// Size of the largest written stanza that the peer may still refuse; 0 if there is none.
     held: usize,
     held_until: Option<Instant>,
     /// The smallest size that the peer has refused, and when that is forgotten.
@@ -47,19 +48,21 @@ impl LargeStanzas {
         self.accepted = 0;
     }
 
-    /// Whether a stanza has to wait, because an error could not be told from one about the stanza that is being held.
+    /// Whether a stanza of this size must wait, because the peer may still refuse an earlier large one and a stream
+    /// error would not show which of the two was too large.
     pub(crate) fn must_wait(&self, size: usize) -> bool {
         self.held > USUALLY_ACCEPTED_BYTES && size > self.held
     }
 
-    /// Notes a stanza that is written without stream management.
+    /// Records the size of a stanza that is written on a stream without stream management.
     pub(crate) fn written(&mut self, size: usize) {
         if size > ALWAYS_ACCEPTED_BYTES.max(self.accepted).max(self.held) {
             (self.held, self.held_until) = (size, None);
         }
     }
 
-    /// Whether the flushed stanzas are still held. The first call after a large stanza starts the timer.
+    /// Whether written stanzas must still be kept in case the peer refuses a large one. The first call after a large
+    /// stanza starts the timer.
     pub(crate) fn holds(&mut self, now: Instant) -> bool {
         let hold = BASE_HOLD + HOLD_PER_BYTE * u32::try_from(self.held).unwrap_or(u32::MAX);
         let holds = self.held > 0 && now < *self.held_until.get_or_insert(now + hold);

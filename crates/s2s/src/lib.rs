@@ -100,11 +100,11 @@ pub struct FederationDependencies {
     pub identity: Identity,
     /// Receives inbound stanzas for routing.
     pub inlet: Arc<dyn ServiceInlet>,
-    /// The other nodes, if there are any.
+    /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn Nodes>>,
-    /// The clock.
+    /// The time source for timeouts and rate limits.
     pub clock: Clock,
-    /// Owns the connections.
+    /// The task scope in which the connection tasks run.
     pub scope: TaskScope,
 }
 
@@ -122,7 +122,7 @@ pub enum OpenError {
     Dns(String),
 }
 
-/// The limits of `[stream]` as they apply to other servers.
+/// Adapts the `[stream]` limits, which are set for clients, to streams with other servers.
 ///
 /// A server relays the largest stanzas of its clients with more attributes and more escaping, so it gets twice the
 /// size. Prosody and ejabberd have the same ratio.
@@ -209,7 +209,7 @@ impl Servers {
             bidi_streams: BidiStreams::default(),
         });
         self.follow_block_lists(&context)?;
-        // Called only once, so this cannot fail.
+        // `open` is called only once, so the context is not set yet and this cannot fail.
         drop(self.shared().running.set(context));
         Ok(())
     }

@@ -16,7 +16,7 @@ label! {
 label! {
     /// Outcome of an attempt to establish a stream.
     pub(crate) enum Attempt("outcome") {
-        /// Stanzas may be sent.
+        /// The stream was established and may carry stanzas.
         Open = "open",
         /// The domain has no server, or one in a private network.
         NotFound = "not_found",
@@ -37,7 +37,7 @@ label! {
     }
 }
 
-/// The metrics of this crate.
+/// The federation metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) connections: GaugeFamily<Direction>,

@@ -24,12 +24,12 @@ pub(crate) enum Purpose {
     Verify { id: String, key: String },
 }
 
-/// An action for the I/O layer.
+/// An action that the outbound negotiation asks the I/O layer to perform.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send(Vec<u8>),
     StartTls,
-    /// Stanzas may be sent.
+    /// The negotiation has finished, so stanzas may be sent.
     Ready,
     /// The peer's answer to a dialback verification.
     Verdict(Verdict),
@@ -38,16 +38,18 @@ pub(crate) enum Effect {
     End,
 }
 
-/// Why the negotiation failed.
+/// Why the negotiation of an outbound stream failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum NegotiationError {
     #[error("the other server offers no TLS")]
     NoTls,
-    #[error("its certificate is not valid for its domain, and dialback is not allowed for it")]
+    #[error(
+        "the remote server's certificate is not valid for its domain, and dialback is not allowed for it"
+    )]
     Untrusted,
-    #[error("it offers no authentication method that we can use")]
+    #[error("the remote server offers no authentication method that we can use")]
     NoProof,
-    #[error("it refused to authenticate our domain: {0}")]
+    #[error("the remote server refused to authenticate our domain: {0}")]
     AuthRefused(Verdict),
     #[error("stream error: {0}")]
     Stream(StreamError),
@@ -74,7 +76,7 @@ pub(crate) struct OutboundNegotiation {
     config: Arc<Config>,
     policy: Arc<Policy>,
     pair: Pair,
-    /// `pair` as it is written on this stream: see [`header::spelled`].
+    /// The domains of `pair` as they are written on this stream, which may be in punycode: see [`header::spelled`].
     spelled: Pair,
     purpose: Purpose,
     framing: Framing,
@@ -83,7 +85,7 @@ pub(crate) struct OutboundNegotiation {
     /// Whether the peer's certificate is valid for its domain; `None` before TLS.
     is_proven: Option<bool>,
     has_authenticated: bool,
-    /// The peer supports dialback; and it accepts further keys on an established stream (XEP-0220 §2.4).
+    /// Whether the peer supports dialback, and whether it also does on an established stream (XEP-0220 §2.4).
     takes_keys: bool,
     takes_more_keys: bool,
     /// The peer supports stream management (XEP-0198 §3).
@@ -179,7 +181,7 @@ impl OutboundNegotiation {
 
     pub(crate) fn receive(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) {
         self.framing.push(bytes);
-        // Later bytes belong to the established stream.
+        // Stop once the negotiation ends: any further bytes belong to the established stream.
         while !matches!(self.state, State::Ready | State::Ended) {
             let done = match self.framing.next_frame() {
                 Ok(Some(frame)) => self.frame(frame, effects),
@@ -257,7 +259,7 @@ impl OutboundNegotiation {
         Ok(())
     }
 
-    /// Takes the next step that the features allow.
+    /// Takes the next negotiation step that the peer's stream features allow: TLS, SASL EXTERNAL or dialback.
     fn continue_negotiation(&mut self, features: Option<&Element>, effects: &mut Vec<Effect>) {
         let has = |name: &str, namespace: &str| {
             features.is_some_and(|features| features.child(name, namespace).is_some())
@@ -280,7 +282,7 @@ impl OutboundNegotiation {
         self.max_stanza_size = features_of_known.and_then(header::max_stanza_size);
         let wants_bidi = matches!(self.purpose, Purpose::Stanzas { wants_bidi: true });
         if wants_bidi && !self.is_bidirectional && has("bidi", bidi::FEATURE) {
-            // XEP-0288 §2.2: must be requested before authentication.
+            // XEP-0288 §2.2: a bidirectional stream must be requested before authentication.
             let limits = limits(&self.config, true);
             let wish = Element::new("bidi", bidi::NAMESPACE).with_child(limits);
             effects.push(Effect::Send(wish.to_bytes(ns::SERVER).to_vec()));

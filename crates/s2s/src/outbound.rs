@@ -34,7 +34,7 @@ pub(crate) struct SendOrder {
     pub(crate) ended: oneshot::Sender<End>,
 }
 
-/// The outcome of a stream for its route.
+/// How a stream ended, as reported to the task whose queued stanzas it was sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     /// The queue was empty and this server closed the stream.
@@ -45,7 +45,7 @@ pub(crate) enum End {
     Nothing,
 }
 
-/// The sending half of a stream, which carries one route.
+/// The sending half of a stream. It sends the queued stanzas of one route (a remote domain).
 pub(crate) struct OutboundHalf {
     context: Arc<S2sContext>,
     order: SendOrder,
@@ -55,10 +55,10 @@ pub(crate) struct OutboundHalf {
     is_enabling: bool,
     /// Stream management is enabled.
     is_managed: bool,
-    /// Since when a stream management response, and a dialback result, have been outstanding.
+    /// Since when this server has waited for a stream management response, and for a dialback result.
     asked: Option<Instant>,
     claimed: Option<Instant>,
-    /// When something was last written.
+    /// When stanzas were last written to the stream.
     pub(crate) wrote: Instant,
     end: End,
 }
@@ -154,7 +154,8 @@ impl OutboundHalf {
         }
     }
 
-    /// The peer has enabled stream management on its own stream. Stanzas written earlier are not counted.
+    /// Starts counting acks after the peer has enabled stream management on its own stream. Stanzas written earlier
+    /// count as delivered.
     pub(crate) fn managed(&mut self, id: Option<&str>) {
         let through = self.link(Link::all_written).unwrap_or_default();
         self.through(&through);
@@ -163,7 +164,7 @@ impl OutboundHalf {
         self.link(|link| link.begin(resumable, 0));
     }
 
-    /// The stream was resumed, and the peer has handled `count` stanzas.
+    /// Continues on a resumed stream: drops the `count` stanzas that the peer has handled, and resends the rest.
     pub(crate) fn resumed(&mut self, count: u32) {
         (self.is_resuming, self.is_managed, self.asked) = (false, true, None);
         self.acknowledged(count);
@@ -272,7 +273,7 @@ impl OutboundHalf {
         }
     }
 
-    /// The peer has closed the stream with an error. Bounces the stanza that caused it, if that is known.
+    /// Handles a stream error from the peer: bounces the stanza that caused the error, if it can be identified.
     pub(crate) fn rejected(&mut self, error: &StreamError) {
         let now = self.context.clock.now();
         let too_large = |link: &mut Link| is_about_size(error).then(|| link.take_too_large(now))?;
@@ -288,11 +289,11 @@ impl OutboundHalf {
         } else {
             return;
         }
-        // The queue has moved, so this stream does not use up a retry.
+        // Bouncing the stanza counts as progress, so that this failed stream does not use up a reconnect attempt.
         self.end = End::Progress;
     }
 
-    /// When the hold of a large stanza ends.
+    /// When a large written stanza counts as accepted, unless the peer refuses it before then.
     pub(crate) fn held_until(&self) -> Option<Instant> {
         self.link(|link| link.held_until()).flatten()
     }
@@ -325,7 +326,7 @@ impl OutboundHalf {
         self.link(|link| !link.has_unread()).unwrap_or(true)
     }
 
-    /// Whether the stream should release this route now, with no stanza outstanding.
+    /// Whether the stream should stop sending for its route now, which it does only with no stanza unacknowledged.
     pub(crate) fn is_dismissed(&self, stream: &Stream) -> bool {
         let is_over = self.link(|link| {
             let has_to_go = link.is_separate && !stream.is_ours();
@@ -400,7 +401,7 @@ impl OutboundHalf {
         }
     }
 
-    /// Releases the route. `how` is `Over` if this server closed the stream.
+    /// Stops sending and reports the outcome to the route's task. `how` is `Over` if this server closed the stream.
     pub(crate) fn finish(mut self, how: End) {
         self.link(|link| (link.peer, link.is_bidirectional) = (None, false));
         let through = self.link(Link::release_flushed).unwrap_or_default();

@@ -6,7 +6,7 @@ use crate::header;
 use crate::pair::Pair;
 use crate::servers::Servers;
 
-/// A stream with another server.
+/// Summary of one s2s stream, for the admin API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamOverview {
     /// The remote and the local domain, once the peer has authenticated.
@@ -66,7 +66,7 @@ impl Servers {
             return 0;
         };
         if let Some(context) = self.shared().running.get() {
-            // The cache cannot be searched for the SRV targets of one domain.
+            // Clear the whole DNS cache, because it cannot be searched for the SRV targets of one domain.
             context.connector.resolver.clear_cache();
         }
         let mut queues = self.shared().queues.lock();

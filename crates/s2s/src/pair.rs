@@ -34,7 +34,7 @@ pub(crate) struct Pairs(BTreeMap<String, BTreeSet<String>>);
 // === impl Pairs ===
 
 impl Pairs {
-    /// Adds a pair; false if it was already present.
+    /// Adds a domain pair; false if it was already present.
     pub(crate) fn insert(&mut self, Pair { local, remote }: Pair) -> bool {
         self.0.entry(local).or_default().insert(remote)
     }

@@ -64,7 +64,7 @@ impl Policy {
         self.rules.set(ReloadableRules::of(config));
     }
 
-    /// Whether dialback is on.
+    /// Whether dialback is enabled in the configuration.
     pub(crate) fn has_dialback(&self) -> bool {
         self.rules.get().has_dialback
     }

@@ -41,7 +41,7 @@ pub(crate) struct PubsubBlockLists(RwLock<HashMap<String, SubscribedList>>);
 #[derive(Debug, Default)]
 struct SubscribedList {
     holds: BlockList,
-    /// The pages received so far of a new copy.
+    /// The entries received so far while the whole list is being fetched again, page by page.
     copy: Option<BlockList>,
     asked: Option<Instant>,
     is_there: bool,
@@ -259,7 +259,8 @@ pub(crate) async fn follow(context: Arc<S2sContext>) {
     }
 }
 
-/// Builds the subscribe and items requests. Only the owning node sends them, unless this node has missed the list.
+/// Builds the requests that subscribe to a block list and fetch its items. Only the node that owns the stream to the
+/// service sends them, unless this node has not received the list.
 fn ask(context: &S2sContext, list: &str, is_missing: bool) -> Option<[Stanza; 2]> {
     let (service, node) = list.split_once('/')?;
     let service = Jid::parse(service).ok()?;

@@ -9,13 +9,13 @@ use crate::config::Federation;
 use crate::link::Link;
 use crate::pair::{Pair, Route};
 
-/// The links of all routes that are in use or were used recently.
+/// The outbound queues of all remote domains that are in use or were used recently.
 #[derive(Default)]
 pub(crate) struct Queues {
     links: HashMap<Route, Link>,
-    /// Total bytes in all links.
+    /// Total bytes in all outbound queues.
     bytes: usize,
-    /// No more stanzas are accepted.
+    /// Set at shutdown, after which no more stanzas are accepted.
     is_closed: bool,
     pub(crate) occupants: RemoteOccupants,
 }
@@ -23,7 +23,8 @@ pub(crate) struct Queues {
 // === impl Queues ===
 
 impl Queues {
-    /// The route for a domain pair. Local domains share one, except those that the peer rejects there.
+    /// The key of the queue for a domain pair. All local domains share one queue per remote domain, except those that
+    /// the peer refuses on the shared stream.
     pub(crate) fn route(&self, Pair { local, remote }: Pair) -> Route {
         let only = Some(local);
         let mut route = Route { remote, only };
@@ -108,7 +109,7 @@ impl Queues {
         true
     }
 
-    /// Runs `act` on the link of a route, and updates the byte count.
+    /// Runs `act` on the outbound queue of a route, and updates the total byte count.
     pub(crate) fn with<T>(&mut self, route: &Route, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
         let link = self.links.get_mut(route)?;
         let before = link.bytes();
@@ -117,7 +118,7 @@ impl Queues {
         Some(outcome)
     }
 
-    /// Removes the route's link if it has no work left; true if it is gone.
+    /// Removes the route's queue if it has no stanzas and no stream to resume; true if the queue is gone.
     pub(crate) fn remove_if_done(&mut self, route: &Route) -> bool {
         let link = self.links.get(route);
         let is_over = link.is_none_or(|link| link.stanzas() == 0 && !link.is_missed);
@@ -137,7 +138,7 @@ impl Queues {
         self.links.iter()
     }
 
-    /// Empties the links that are still connecting, and whose domain has moved to another node.
+    /// Empties the queues that are still connecting and whose remote domain has moved to another node.
     pub(crate) fn take_unstarted(
         &mut self,
         has_moved: impl Fn(&str) -> bool,
@@ -151,7 +152,7 @@ impl Queues {
         taken
     }
 
-    /// Runs `act` on every link, and updates the byte count.
+    /// Runs `act` on every outbound queue, and updates the total byte count.
     pub(crate) fn each<T>(&mut self, mut act: impl FnMut(&Route, &mut Link) -> T) -> Vec<T> {
         let links = self.links.iter_mut();
         let outcomes = links.map(|(route, link)| act(route, link)).collect();

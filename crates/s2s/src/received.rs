@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout};
 /// How long a stream stays resumable after its connection has ended.
 pub(crate) const RESUME_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// How often to check whether received stanzas are settled, and how long to wait for that at the end.
+/// How often to check whether received stanzas are delivered, stored or bounced, and how long a closing stream waits.
 pub(crate) const SETTLE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -28,16 +28,16 @@ pub(crate) struct ReceivedStanzas {
     pub(crate) number: u64,
     /// Number of stanzas dispatched.
     count: u32,
-    /// How many of them, from the first on, are settled.
+    /// How many of the dispatched stanzas, from the first on, are delivered, stored or bounced.
     settled: u32,
-    /// Unsettled batches: the count after each, and what it waits for.
+    /// Batches still being processed: the stanza count after each batch, and the in-flight stanzas that it waits for.
     pending: VecDeque<(u32, Vec<WeakInFlight>)>,
     /// The stanza count at each unanswered ack request.
     asked: VecDeque<u32>,
     /// Another connection has resumed the stream; `taken` notifies the previous one.
     is_taken: bool,
     taken: Arc<Notify>,
-    /// When its connection ended.
+    /// When the stream's connection ended; the resumption timeout starts then.
     left: Option<Instant>,
 }
 
@@ -67,8 +67,8 @@ impl ReceivedStanzas {
         self.is_taken
     }
 
-    /// Counts a dispatched batch, which is settled once all of `settling` is. False if the stream was resumed
-    /// elsewhere.
+    /// Counts a dispatched batch, which may be acknowledged once nothing in `settling` is in flight. False if the
+    /// stream was resumed on another connection.
     pub(crate) fn take(&mut self, stanzas: usize, settling: Vec<WeakInFlight>) -> bool {
         if self.is_taken {
             return false;
@@ -76,12 +76,12 @@ impl ReceivedStanzas {
         let stanzas = u32::try_from(stanzas).unwrap_or(u32::MAX);
         self.count = self.count.wrapping_add(stanzas);
         self.pending.push_back((self.count, settling));
-        // Prune settled batches, because not every peer requests acks.
+        // Prune the finished batches here, because not every peer requests acks.
         self.settled();
         true
     }
 
-    /// Records an ack request (§4). `held` stanzas were read but not yet dispatched.
+    /// Records an ack request (XEP-0198 §4). It also covers the `held` stanzas that were read but not yet dispatched.
     pub(crate) fn ask(&mut self, held: usize) {
         let held = u32::try_from(held).unwrap_or(u32::MAX);
         let count = self.count.wrapping_add(held);
@@ -107,7 +107,7 @@ impl ReceivedStanzas {
         Self {
             number: self.number,
             count: self.count,
-            // The node that received them is still running, so they will be settled eventually.
+            // Count all dispatched stanzas as handled: this node is still running, so it will finish processing them.
             settled: self.count,
             ..Self::default()
         }
@@ -117,17 +117,17 @@ impl ReceivedStanzas {
         !self.asked.is_empty()
     }
 
-    /// The count to acknowledge, once all stanzas that preceded an ack request are settled.
+    /// The count to acknowledge, once all stanzas before an ack request are delivered, stored or bounced.
     pub(crate) fn answer(&mut self) -> Option<u32> {
         let settled = self.settled();
-        // Counts wrap around.
+        // Stanza counts wrap around at 2^32, so compare them by their difference.
         let is_settled = |asked: &u32| settled.wrapping_sub(*asked) <= u32::MAX / 2;
         let answered = self.asked.iter().take_while(|it| is_settled(it)).count();
         self.asked.drain(..answered);
         (answered > 0).then_some(settled)
     }
 
-    /// Number of settled stanzas, which can be acknowledged without risk of loss.
+    /// Number of stanzas that are delivered, stored or bounced, and so can be acknowledged without risk of loss.
     pub(crate) fn settled(&mut self) -> u32 {
         while let Some((count, settling)) = self.pending.front()
             && settling.iter().all(WeakInFlight::is_over)
@@ -142,14 +142,14 @@ impl ReceivedStanzas {
         self.count > 0
     }
 
-    /// Whether everything is settled.
+    /// Whether all dispatched stanzas are delivered, stored or bounced.
     pub(crate) fn is_settled(&mut self) -> bool {
         self.settled();
         self.pending.is_empty()
     }
 }
 
-/// Waits briefly until all stanzas are settled. The rest stay unacknowledged.
+/// Waits briefly until all received stanzas are delivered, stored or bounced. Any others stay unacknowledged.
 pub(crate) async fn settled(received: &Mutex<ReceivedStanzas>) {
     let settled = async {
         while !received.lock().is_settled() {
@@ -157,7 +157,7 @@ pub(crate) async fn settled(received: &Mutex<ReceivedStanzas>) {
         }
     };
     if timeout(SETTLE_TIMEOUT, settled).await.is_err() {
-        tracing::debug!("inbound s2s stanzas were not settled in time");
+        tracing::debug!("inbound s2s stanzas were not processed in time and stay unacknowledged");
     }
 }
 

@@ -75,11 +75,11 @@ pub(crate) struct Resolver {
     is_validating: bool,
 }
 
-/// Where to connect.
+/// One address of a remote server, and how to secure a connection to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub(crate) address: SocketAddr,
-    /// Direct TLS (XEP-0368).
+    /// Whether the connection starts with TLS instead of STARTTLS (XEP-0368).
     pub(crate) is_direct: bool,
     /// The SRV target's host name, if DNSSEC authenticated the record.
     pub(crate) host: Option<Arc<str>>,
@@ -106,7 +106,7 @@ pub(crate) enum NotFound {
     NoServer,
     #[error("the domain has no server: {0} has no address")]
     NoAddress(String),
-    #[error("its address {0} is in a private network; see federation.private_networks")]
+    #[error("the remote server's address {0} is in a private network; see federation.private_networks")]
     Private(IpAddr),
     #[error("DNS lookup failed: {0}")]
     Dns(NetError),
@@ -133,7 +133,7 @@ pub(crate) fn trusted_keys(config: &Federation) -> Result<Option<TrustAnchors>, 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let how = if self.is_direct {
-            " with TLS at once"
+            " with direct TLS"
         } else {
             ""
         };
@@ -168,15 +168,15 @@ impl Resolver {
             let servers = ResolverConfig::from_name_servers(servers.collect());
             TokioResolver::builder_with_config(servers, TokioRuntimeProvider::default())
         };
-        // Query one name server at a time, with a short timeout. In parallel, a silent one would delay answers over
-        // TCP.
+        // Query one name server at a time, with a short timeout. With parallel queries, a name server that stays
+        // silent would delay the answers that have to be fetched over TCP.
         let options = builder.options_mut();
         options.num_concurrent_reqs = 1;
         (options.timeout, options.attempts) = (NAME_SERVER_TIMEOUT, ATTEMPTS);
         options.negative_max_ttl = Some(MAX_NEGATIVE_TTL);
         options.validate = config.dnssec;
         if config.dnssec {
-            // The cache does not keep the DNSSEC status of an alias.
+            // Disable the cache, because it does not keep the DNSSEC status of a CNAME record.
             options.cache_size = 0;
             options.preserve_intermediates = true;
         }
@@ -233,7 +233,7 @@ impl Resolver {
         }
         match (targets.refill().await, srv_failure) {
             (Ok(()), _) => Ok(targets),
-            // The records that could not be read may name a server.
+            // Report the failed SRV lookup instead of "no server": the unread records may name a server.
             (Err(_), Some(error)) => Err(NotFound::Dns(error)),
             (Err(failure), None) => Err(failure),
         }
@@ -257,7 +257,7 @@ impl Resolver {
             };
             match next {
                 Some(Ok(found)) => services.extend(found),
-                // RFC 7673 §3.1: an attacker may be suppressing the records.
+                // RFC 7673 §3.1: with DNSSEC, a failed lookup is fatal, since an attacker may be suppressing records.
                 Some(Err(error)) if self.is_validating => return Err(NotFound::Dns(error)),
                 Some(Err(error)) => {
                     tracing::debug!(domain = name, %error, "SRV lookup failed");
@@ -413,7 +413,7 @@ fn is_nothing(error: &NetError) -> bool {
 
 fn random(below: u32) -> u32 {
     let mut bytes = [0; 4];
-    // Without randomness, the first record is as good as the others.
+    // If no random bytes are available, pick the first SRV record.
     if getrandom::fill(&mut bytes).is_err() {
         return 0;
     }

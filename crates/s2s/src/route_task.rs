@@ -36,7 +36,7 @@ impl Servers {
         let Some(wake) = self.shared().with(&route, |link| Arc::clone(&link.wake)) else {
             return;
         };
-        // `None` until the server has been reached once.
+        // The retries left; `None` until the remote server has been reached once.
         let mut retries = None;
         loop {
             let why = match self.carry(&context, &route).await {
@@ -102,7 +102,7 @@ impl Servers {
         };
         let is_separate = self.shared().with(route, |link| link.is_separate) == Some(true);
         let carried = match earlier {
-            // The peer's `<resumed/>` will report how many stanzas it has handled.
+            // Open a new connection to resume our stream. The peer's `<resumed/>` reports how many stanzas it handled.
             Some(Resumable::ByUs { received, .. }) => {
                 settled(&received).await;
                 Err(order)
@@ -125,7 +125,7 @@ impl Servers {
         {
             return Ok(End::Over);
         }
-        // The sender is dropped if the node is stopping.
+        // The outcome channel closes without a value if the node is stopping.
         Ok(ended.await.unwrap_or(End::Nothing))
     }
 
@@ -228,7 +228,7 @@ impl SharedState {
         bidi_streams: &BidiStreams,
     ) -> bool {
         let over = Instant::now() + BACK_OFF;
-        // The link may have been evicted and replaced by another.
+        // While this task waits, its queue may be evicted and replaced by one that another task serves.
         let is_own = |link: &mut Link| Arc::ptr_eq(&link.wake, wake);
         while self.with(route, |link| is_own(link) && link.refused.is_some()) == Some(true) {
             let woken = async {

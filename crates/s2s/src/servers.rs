@@ -73,7 +73,7 @@ impl Servers {
         let is_any =
             |is: fn(&Link) -> bool| self.shared.queues.lock().all().any(|(_, link)| is(link));
         let (share, is_sent) = (time_limit / 5, || !is_any(|link| link.stanzas() > 0));
-        // Other servers can still connect meanwhile: a new stream may need dialback.
+        // Keep accepting connections while the queues empty: a new outbound stream may need a dialback connection.
         until(2 * share, is_sent).await;
         self.shared.drain.start();
         let has_visitors = || {
@@ -87,7 +87,7 @@ impl Servers {
             !has_visitors() && !is_any(|link| link.is_bidirectional)
         })
         .await;
-        // Send the replies to their last stanzas.
+        // Send the replies to the last stanzas that the other servers sent.
         until(share, is_sent).await;
         self.shared.queues.lock().close();
         until(share, || !is_any(|link| link.peer.is_some())).await;
@@ -104,7 +104,7 @@ impl Servers {
 }
 
 impl Service for Servers {
-    /// Remote domains are not advertised.
+    /// Returns no domains, because remote domains are not listed in service discovery.
     fn domains(&self) -> Vec<String> {
         Vec::new()
     }
@@ -141,7 +141,7 @@ impl Service for Servers {
         };
         let running = self.clone().run(Arc::clone(context), route.clone());
         if is_new && context.scope.spawn("s2s-out", running).is_err() {
-            // No task would send it.
+            // The route's task could not be started, so nothing would send the stanza: bounce it.
             let left = queues.with(&route, Link::abandon).unwrap_or_default();
             queues.remove_if_done(&route);
             context.metrics.returned.increment();
@@ -181,7 +181,7 @@ impl Service for Servers {
                 let suspended = &context.connector.policy.suspended;
                 suspended.suspend(name.as_str(), context.clock.now());
             }
-            // The node that got it asks for the next page.
+            // Drop the follow-up requests: the node that received the stanza from the service asks for the next page.
             Notice::BlockList(stanza) => drop(pubsub_block_lists::apply_stanza(context, stanza)),
         }
     }
@@ -240,7 +240,7 @@ pub(crate) fn count(stanzas: usize) -> i64 {
 // === impl SharedState ===
 
 impl SharedState {
-    /// Runs `act` on the link of a route.
+    /// Runs `act` on the outbound queue of a route; `None` if the route has no queue.
     pub(crate) fn with<T>(&self, route: &Route, act: impl FnOnce(&mut Link) -> T) -> Option<T> {
         self.queues.lock().with(route, act)
     }

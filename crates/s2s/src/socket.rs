@@ -33,7 +33,7 @@ pub(crate) struct BufferedSocket {
     is_write_closed: bool,
 }
 
-/// The result of one I/O step.
+/// The result of one read or write on an s2s socket.
 #[derive(Debug)]
 pub(crate) enum SocketEvent {
     /// Received bytes; empty at end of file.

@@ -20,7 +20,7 @@ const SERVER_LIMIT_FACTOR: usize = 10;
 /// Maximum number of users and servers tracked.
 const MAX_TRACKED_SENDERS: usize = 10_000;
 
-/// Attempts and suspensions, keyed by bare JID for users and by domain for servers.
+/// Messages to nonexistent accounts and the resulting suspensions, by bare JID for users and by domain for servers.
 #[derive(Debug, Default)]
 pub(crate) struct Suspensions {
     tries: Mutex<HashMap<String, UnknownRecipients>>,

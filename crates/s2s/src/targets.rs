@@ -12,7 +12,8 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::resolver::{NotFound, Target};
 
-/// How long a known address waits for the lookup of a preferred SRV target, and for any other lookup.
+/// How long to delay connecting to a known address while the lookup of a preferred SRV target, or any other lookup,
+/// is still running.
 pub(crate) const PREFERRED_LOOKUP_WAIT: Duration = Duration::from_secs(1);
 const SPARE_LOOKUP_WAIT: Duration = Duration::from_millis(100);
 
@@ -93,7 +94,7 @@ impl<'a> Targets<'a> {
     }
 }
 
-/// Which of several failures is reported: the one with the greatest weight.
+/// Ranks lookup failures. If all lookups fail, the failure with the greatest weight is reported.
 fn weight(failure: &NotFound) -> u8 {
     match failure {
         NotFound::NoServer => 0,

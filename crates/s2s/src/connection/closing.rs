@@ -15,7 +15,7 @@ use crate::stream::Effect;
 const FINAL_ACK_TIMEOUT: Duration = Duration::from_secs(5);
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long a closing stream waits for a moment at which all received stanzas are settled.
+/// How long a closing stream waits for all received stanzas to be delivered, stored or bounced.
 const FINAL_SETTLE_WAIT: Duration = Duration::from_millis(500);
 
 // === impl Connection ===
@@ -27,7 +27,8 @@ impl Connection {
         self.leaves = Some(self.context.clock.now() + FINAL_ACK_TIMEOUT);
     }
 
-    /// Closes the stream if that is due, or releases a route that it should no longer carry. True if it did either.
+    /// Closes the stream when its closing time has come, or stops sending if its outbound queue no longer needs it.
+    /// Returns true if it did either.
     pub(super) fn leave_if_due(&mut self, effects: &mut Vec<Effect>) -> bool {
         if let Some(outbound) = self.outbound.take_if(|it| it.is_dismissed(&self.stream)) {
             self.read = outbound.read();
@@ -38,7 +39,8 @@ impl Connection {
             return true;
         }
         let is_read = self.outbound.as_ref().is_none_or(OutboundHalf::is_read);
-        // Prosody bounces what is unacknowledged when a stream ends, and its rooms remove the recipients.
+        // Acknowledge all received stanzas before closing, if possible. Prosody bounces unacknowledged stanzas when a
+        // stream ends, and its rooms then remove the recipients.
         let now = self.context.clock.now();
         let is_acknowledged =
             |by| by + FINAL_SETTLE_WAIT <= now + FINAL_ACK_TIMEOUT || self.inbound.is_settled();
@@ -75,7 +77,7 @@ impl Connection {
         let idle = Duration::from_secs(self.context.settings.get().idle_seconds);
         let wrote = self.outbound.as_ref().map(|outbound| outbound.wrote);
         let last = wrote.map_or(self.inbound.heard, |wrote| wrote.max(self.inbound.heard));
-        // The initiating side closes first.
+        // Inbound streams wait twice as long, so that the server that opened a stream is the one to close it.
         last + if self.stream.is_ours() {
             idle
         } else {
@@ -83,7 +85,7 @@ impl Connection {
         }
     }
 
-    /// When the next timer fires.
+    /// The earliest time at which a timeout, a keepalive or a poll of this connection is due.
     pub(super) fn next_timer(&self) -> Instant {
         let now = self.context.clock.now();
         if self.inbound.is_asked() || self.leaves.is_some() && !self.inbound.is_settled() {
@@ -121,7 +123,7 @@ impl Connection {
             || self.deadline.or(self.leaves).is_some()
             || !self.socket.is_quiet()
         {
-            // No keepalive: settled stanzas are acknowledged in any case.
+            // The connection is about to send an ack, to close or to write anyway, so it needs no keepalive.
         } else if self.idle_at() <= now && is_read && self.leaves.is_none() {
             self.leave_soon();
         } else {
@@ -133,7 +135,7 @@ impl Connection {
     /// Cleans up after the stream has closed or its connection has broken.
     pub(super) async fn end(mut self) -> Attempt {
         self.withdraw();
-        // A sender that has just picked this stream then looks for another at once.
+        // Close the request channel, so that a route task that has just picked this stream looks for another at once.
         self.orders = None;
         let is_over = self.last.is_some();
         if let Some(mut outbound) = self.outbound.take() {
@@ -158,7 +160,7 @@ impl Connection {
             self.socket.queue_write(acknowledgement.as_bytes());
             self.socket.queue_write(&last);
         } else if !self.inbound.is_managed {
-            // Without stream management, the peer does not resend what was already read.
+            // Without stream management, the peer will not resend the stanzas already read, so dispatch them now.
             self.inbound.finish().await;
         }
         self.inbound.left(&self.stream, is_over);

@@ -36,20 +36,20 @@ pub(crate) struct Connection {
     stream: Stream,
     inbound: InboundHalf,
     outbound: Option<OutboundHalf>,
-    /// Never notified; stands in for the queue's wake-up while nothing is being sent.
+    /// A signal that never fires. The I/O loop waits on it while the connection serves no outbound queue.
     nothing: Arc<Notify>,
-    /// The connection's slot in the limits, if it is inbound.
+    /// Counts an inbound connection against the connection limits; `None` for an outbound one.
     place: Option<ConnectionSlot>,
     /// The certificate of an incoming peer until it has authenticated, to explain a failure.
     identity: Option<ServerIdentity>,
-    /// Requests to send our stanzas on this inbound stream. `read` is how many of them the peer has acknowledged.
+    /// Requests to send our stanzas on this inbound stream. `read` counts those that the peer has acknowledged.
     orders: Channel<SendOrder>,
     is_offered: bool,
     read: u32,
     /// A pending `<resume/>`: the stream id, and how many of our stanzas the peer has handled on it.
     resumes: Option<(String, u32)>,
     verdicts: Channel<(Claim, Verdict)>,
-    /// When the peer must have authenticated, or closed its side of the stream.
+    /// The time by which the peer must have authenticated, or have closed its side of a closing stream.
     deadline: Option<Instant>,
     /// When a write last made progress, or the write buffer was last empty.
     took: Instant,
@@ -80,7 +80,7 @@ impl Connection {
         connection
     }
 
-    /// Creates an outbound connection that carries the route of `order`.
+    /// Creates an outbound connection that sends the queued stanzas of the route named in `order`.
     pub(crate) fn opened(
         context: &Arc<S2sContext>,
         socket: BufferedSocket,
@@ -250,7 +250,7 @@ impl Connection {
         let domain = self.stream.peer();
         let unproven = self.identity.as_ref().zip(domain);
         let unproven = unproven.and_then(|(identity, domain)| identity.proves(domain).err());
-        let detail = unproven.map(|reason| format!("; its certificate: {reason}"));
+        let detail = unproven.map(|reason| format!("; peer certificate not accepted: {reason}"));
         let cause = format_args!("{cause}{}", detail.as_deref().unwrap_or_default());
         failure_log::log(self.peer_address(), domain, cause);
     }
@@ -281,7 +281,7 @@ impl Connection {
                 inbound.begin();
                 outbound.failed(count, socket);
             }
-            // Unsolicited: this stream sends no stanzas.
+            // The peer's response is unsolicited, because this server sends no stanzas on this stream.
             (_, None) => {}
         }
         Ok(())
@@ -300,7 +300,7 @@ impl Connection {
         self.socket.queue_write(&answer);
     }
 
-    /// Dispatches received stanzas, acknowledges the settled ones, and writes queued ones.
+    /// Dispatches received stanzas, acknowledges those that are delivered, stored or bounced, and writes queued ones.
     fn exchange(&mut self) {
         if !self.inbound.dispatch() {
             self.has_ended = true;
@@ -373,7 +373,7 @@ impl Connection {
                 Verdict::Error(Condition::ResourceConstraint)
             };
             drop(turn);
-            // The connection may have ended.
+            // Sending the result fails only if the connection has ended meanwhile.
             drop(verdicts.send((claim, verdict)).await);
         };
         if self.context.scope.spawn("s2s-verify", verifying).is_err() {

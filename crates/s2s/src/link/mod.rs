@@ -21,11 +21,11 @@ const BATCH_BYTES: usize = 64 * 1024;
 /// A stanza bounces after the peer has closed the stream over it this many times.
 const MAX_OBJECTIONS: u32 = 2;
 
-/// The hold of a large stanza ends early when more stanzas than this were written, or more bytes are queued.
+/// Stanzas written after a large one are kept in case the peer refuses it, but only up to this many stanzas and bytes.
 const MAX_HELD_STANZAS: usize = 256;
 const MAX_HELD_BYTES: usize = 2 * 1024 * 1024;
 
-/// XEP-0198 §4.
+/// The stream management ack request (XEP-0198 §4).
 pub(crate) const ACK_REQUEST: &[u8] = b"<r xmlns='urn:xmpp:sm:3'/>";
 
 /// The id of a resumable stream, and which side would resume it.
@@ -51,10 +51,10 @@ pub(crate) struct WriteBatch {
     pub(crate) refused: Vec<ServiceStanza>,
 }
 
-/// The queue and stream state of one route.
+/// The stanzas queued for one remote server, and the state of the stream that sends them.
 pub(crate) struct Link {
     waiting: VecDeque<ServiceStanza>,
-    /// Written but not yet acknowledged.
+    /// Stanzas that were written but that the peer has not yet acknowledged.
     sent: VecDeque<ServiceStanza>,
     /// Number of stanzas that the peer has acknowledged on this stream.
     acknowledged: u32,
@@ -64,13 +64,14 @@ pub(crate) struct Link {
     /// The connection broke and the peer may have stanzas for us, so the stream should be resumed.
     pub(crate) is_missed: bool,
     pub(crate) wake: Arc<Notify>,
-    /// The peer was reachable recently.
+    /// Whether the peer was reachable recently.
     pub(crate) is_there: bool,
-    /// Why the last connection attempt failed, during the back-off.
+    /// Why the last connection attempt failed. Set during the back-off, when new stanzas bounce with this reason.
     pub(crate) refused: Option<Unreachable>,
     /// The local domains that have sent stanzas on this route.
     local_domains: BTreeSet<String>,
-    /// The peer's bidirectional streams are not used, because they do not cover all of our sending domains.
+    /// Whether the queue needs an outbound stream, because the peer's bidirectional streams are not authenticated for
+    /// all local domains that send to it.
     pub(crate) is_separate: bool,
     /// The stream is bidirectional.
     pub(crate) is_bidirectional: bool,
@@ -86,7 +87,7 @@ pub(crate) struct Link {
     suspects: usize,
     /// Whether the current stream has stream management.
     pub(crate) is_managed: bool,
-    /// How many of `sent` the socket has taken, while they are held.
+    /// How many stanzas of `sent` were flushed to the socket but are kept, in case the peer refuses a large one.
     flushed: usize,
     large: LargeStanzas,
     /// The peer's domain with A-labels, if it names itself that way.
@@ -122,7 +123,7 @@ impl Link {
         }
     }
 
-    /// When the link was last used, if it is empty and not closing.
+    /// When a stanza was last queued, if the queue is empty and its stream is not closing.
     pub(crate) fn idle_since(&self) -> Option<Moment> {
         (self.stanzas() == 0 && !self.is_dismissed).then_some(self.used)
     }
@@ -192,7 +193,8 @@ impl Link {
                 self.large.written(size);
             }
             if is_answer(&outward.stanza) {
-                // Otherwise two servers that send each other many requests could deadlock on credit.
+                // Stop counting a written response against its sender's in-flight limit. Otherwise two servers that
+                // send each other many requests could deadlock, each waiting for the other's acks.
                 outward.permit = None;
             }
             self.sent.push_back(outward);
@@ -222,7 +224,7 @@ impl Link {
         local_domains.map(move |local_domain| (&**local_domain, waiting(local_domain)))
     }
 
-    /// Whether the link needs no stream.
+    /// Whether the queue is idle: it has no stanzas, no stream to resume and no request to close.
     pub(crate) fn is_quiet(&self) -> bool {
         self.stanzas() == 0 && !self.is_dismissed && !self.is_missed
     }
@@ -285,22 +287,22 @@ impl Link {
         self.release_flushed()
     }
 
-    /// The socket has taken all that was written, on a stream without stream management. Returns the stanzas that
-    /// count as delivered: none while a large one is held.
+    /// Records that all written stanzas were flushed, on a stream without stream management. Returns the stanzas that
+    /// now count as delivered: none while the peer may still refuse a large one.
     pub(crate) fn flush(&mut self, now: Moment) -> Vec<ServiceStanza> {
         let has_room = self.sent.len() <= MAX_HELD_STANZAS && self.bytes <= MAX_HELD_BYTES;
         if !has_room || self.is_dismissed || !self.large.holds(now) {
             return self.all_written();
         }
         for outward in self.sent.iter_mut().skip(self.flushed) {
-            // Holding a stanza must not slow its sender down.
+            // Release the sender's in-flight allowance, so that keeping the stanza does not slow the sender down.
             outward.permit = None;
         }
         self.flushed = self.sent.len();
         Vec::new()
     }
 
-    /// Ends the hold. Returns the stanzas that the socket has taken.
+    /// Stops keeping the flushed stanzas in case of a refusal, and returns them as delivered.
     pub(crate) fn release_flushed(&mut self) -> Vec<ServiceStanza> {
         self.large.end_hold();
         let flushed = std::mem::take(&mut self.flushed).min(self.sent.len());
@@ -330,7 +332,7 @@ impl Link {
         }
     }
 
-    /// The peer has closed the stream because a stanza was too large. `None` if it is not certain which.
+    /// Finds the stanza over which the peer closed the stream as too large. `None` if it cannot be identified.
     ///
     /// Returns that stanza and the ones before it, which the peer has processed. The later ones are queued again.
     pub(crate) fn take_too_large(
@@ -339,7 +341,7 @@ impl Link {
     ) -> Option<(ServiceStanza, Vec<ServiceStanza>)> {
         let sizes = self.sent.iter().map(|outward| outward.stanza.size());
         let (at, size) = sizes.enumerate().rev().max_by_key(|(_, size)| *size)?;
-        // With stream management, the peer has acknowledged everything before it.
+        // With stream management, an ack request precedes each large stanza, so the refused one must be the first.
         if size <= ALWAYS_ACCEPTED_BYTES || self.is_managed && at > 0 {
             return None;
         }
@@ -378,9 +380,9 @@ impl Link {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// Takes everything out of a link that has no stream yet. Another node owns its domain now.
+    /// Removes all stanzas if no stream has been established yet, because another node now owns the remote domain.
     pub(crate) fn take_unstarted(&mut self) -> Vec<ServiceStanza> {
-        // A stanza without a permit was written before, and its sender no longer keeps it.
+        // A stanza without an in-flight permit was written before, so its sender has no copy left to resend.
         let is_unstarted = self.peer.is_none()
             && self.resumable.is_none()
             && self.sent.is_empty()
@@ -392,7 +394,8 @@ impl Link {
         std::mem::take(&mut self.waiting).into()
     }
 
-    /// Removes queued stanzas that entered the server before this time. Written ones only return their credit.
+    /// Removes the unwritten stanzas that entered the server before this time. Overdue written ones stay, but stop
+    /// counting against their senders' in-flight limits.
     pub(crate) fn take_overdue(&mut self, before: Instant) -> Vec<ServiceStanza> {
         let overdue = ServiceStanza::take_overdue(&mut self.waiting, self.sent.iter_mut(), before);
         self.forget(&overdue);

@@ -20,7 +20,7 @@ pub(crate) struct Claim {
     pub(crate) remote: String,
     pub(crate) local: String,
     pub(crate) key: String,
-    /// Both domains as the peer spells them. Its key is computed over these.
+    /// Both domains as the peer spells them (Unicode or punycode). The peer computes its dialback key over these.
     pub(crate) spelled: Pair,
 }
 
@@ -97,7 +97,7 @@ impl Stream {
         self.verifying += 1;
         match refusal {
             Some(condition) => self.verified(&claim, Verdict::Error(condition), effects),
-            // A valid certificate makes the verification unnecessary.
+            // The peer's certificate is valid for the claimed domain, so the dialback key need not be verified.
             None if self.proof.as_ref().is_some_and(|it| it(&claim.remote)) => {
                 self.verified(&claim, Verdict::Valid, effects);
             }
@@ -110,7 +110,7 @@ impl Stream {
         Ok(())
     }
 
-    /// Applies the verdict on a claim and sends it to the peer.
+    /// Applies the result of verifying the peer's dialback key, and sends that result to the peer.
     pub(crate) fn verified(&mut self, claim: &Claim, verdict: Verdict, effects: &mut Vec<Effect>) {
         self.verifying = self.verifying.saturating_sub(1);
         if self.is_closing {
@@ -124,7 +124,7 @@ impl Stream {
             self.report(cause, effects);
         }
         let verdict = match verdict {
-            // §2.2.1: the other pairs stay.
+            // XEP-0220 §2.2.1: send an error, since `invalid` would close the stream for its other domains too.
             Verdict::Invalid if !is_alone => Verdict::Error(Condition::Forbidden),
             other => other,
         };

@@ -16,7 +16,7 @@ pub(crate) enum StreamManagement {
     /// `<resumed/>`, with the peer's handled count. `<failed/>` may carry one too.
     Resumed(u32),
     Failed(Option<u32>),
-    /// `<r/>`: an ack request (§4).
+    /// `<r/>`: an ack request (XEP-0198 §4).
     Ask,
     /// `<a/>`, with the peer's handled count (§4).
     Acknowledged(u32),

@@ -30,7 +30,7 @@ const END: &[u8] = b"</stream:stream>";
 /// Checks whether the peer's certificate is valid for a domain.
 pub(crate) type CertificateCheck = Box<dyn Fn(&str) -> bool + Send + Sync>;
 
-/// An action for the I/O layer.
+/// An action that the s2s stream asks the I/O layer to perform.
 #[derive(Debug)]
 pub(crate) enum Effect {
     Send(Vec<u8>),
@@ -41,7 +41,7 @@ pub(crate) enum Effect {
     Stanza(Stanza),
     /// A stanza that is rejected without closing the stream.
     Fault(Box<StanzaFault>),
-    /// The next effect stands for a stanza that was rejected for this reason.
+    /// Log that a received stanza was rejected for this reason. The next action carries its error or replacement.
     Rejected(String),
     /// The stream or an authentication attempt failed for this reason, which the operator should see.
     Failed(String),
@@ -49,9 +49,9 @@ pub(crate) enum Effect {
     Proved(Pair),
     /// The peer refused to authenticate a local domain.
     AuthRefused(Pair, Verdict),
-    /// A stream management element.
+    /// Handle this stream management element from the peer.
     StreamManagement(StreamManagement),
-    /// Send these final bytes and close.
+    /// Send these final bytes and close the connection.
     End(Vec<u8>),
 }
 
@@ -80,10 +80,10 @@ pub(crate) struct Stream {
     secret: String,
     begun: u32,
     greeting: Option<PeerHeader>,
-    /// None without TLS.
+    /// Checks the peer's certificate against a domain; `None` before TLS.
     proof: Option<CertificateCheck>,
     has_authenticated: bool,
-    /// This server has opened it.
+    /// Whether this server opened the stream.
     is_ours: bool,
     /// Both servers may send stanzas (XEP-0288).
     is_bidirectional: bool,
@@ -93,7 +93,7 @@ pub(crate) struct Stream {
     /// The pairs that the peer has accepted from us, and those that await its dialback result.
     accepted_pairs: Pairs,
     claimed: BTreeSet<Pair>,
-    /// The peer supports dialback on an established stream, and stream management (XEP-0198).
+    /// Whether the peer supports dialback on an established stream, and whether it supports stream management.
     takes_keys: bool,
     acknowledges: bool,
     /// The peer's stanza size limit (XEP-0478).
@@ -208,7 +208,7 @@ impl Stream {
         self.ascii_peer.as_deref()
     }
 
-    /// Whether the peer has named itself and not authenticated, and no cause was reported.
+    /// Whether the peer named its domain but did not authenticate, and no reason for that has been logged.
     pub(crate) fn is_abandoned(&self) -> bool {
         !self.is_open() && !self.is_end_explained && self.peer().is_some()
     }
@@ -262,7 +262,7 @@ impl Stream {
             }
         }
         if self.is_closing {
-            // Nothing may follow the end.
+            // This server has sent its closing tag, so it must not send anything more.
             effects.retain(|effect| !matches!(effect, Effect::Send(_)));
         }
         let bytes = self.framing.taken().saturating_add(self.framing.buffered());
@@ -317,7 +317,7 @@ impl Stream {
 
     fn end(&mut self, last: Vec<u8>, effects: &mut Vec<Effect>) {
         self.has_ended = true;
-        // Nothing may follow the end.
+        // If the closing tag was already sent, no further bytes may follow it.
         let last = if self.is_closing { Vec::new() } else { last };
         effects.push(Effect::End(last));
     }
@@ -337,7 +337,7 @@ impl Stream {
         }
     }
 
-    /// Answers the header (§4.7).
+    /// Answers the peer's stream header with our header and stream features (RFC 6120 §4.7).
     fn open(&mut self, bytes: &[u8], effects: &mut Vec<Effect>) -> Result<(), StreamError> {
         let greeting = PeerHeader::read(bytes, self.framing.limits())?;
         let (from, to) = (greeting.from.clone(), greeting.to.clone());
@@ -415,7 +415,7 @@ impl Stream {
                 ));
                 effects.push(Effect::StartTls);
             }
-            // XEP-0288 §2.1: the request counts only after TLS.
+            // XEP-0288 §2.1: a request for a bidirectional stream counts only after TLS.
             ("bidi", bidi::NAMESPACE) if !self.is_open() => {
                 // A peer that has authenticated our domain in punycode would refuse our stanzas, whose `from` is in
                 // Unicode.

@@ -12,7 +12,7 @@ use crate::pair::Pair;
 impl Stream {
     /// Whether stanzas of this pair may be sent.
     pub(crate) fn may_send_as(&self, local: &str, remote: &str) -> bool {
-        // XEP-0288 §2.2: on an inbound stream, the reverse of each pair that the peer has authenticated.
+        // XEP-0288 §2.2: on an inbound bidirectional stream, we may send for each pair the peer authenticated.
         self.accepted_pairs.contains(local, remote)
             || self.is_bidirectional && self.pairs.contains(local, remote)
     }

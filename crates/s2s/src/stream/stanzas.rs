@@ -1,8 +1,8 @@
 //! Incoming stanzas: address checks (RFC 6120 §8.1) and the rejection of single stanzas.
 //!
-//! One stream carries the stanzas of all users of a server. Whatever a user can cause therefore costs only that
-//! stanza. The stream ends for faults of the server: XML that is not well-formed, a missing address, a domain that it
-//! has not authenticated.
+//! One stream carries the stanzas of all users of a server, so an error that a user can cause rejects only that
+//! stanza. The stream ends only for faults of the remote server: XML that is not well-formed, a missing address, or a
+//! sender domain that the server has not authenticated.
 
 use bytes::Bytes;
 use rookery_stanza::{
@@ -67,7 +67,7 @@ impl Stream {
     ) -> Result<(), StreamError> {
         let condition = match cause {
             _ if !is_stanza(head) => return Err(stream_error(cause)),
-            // §13.12, rule 4.
+            // RFC 6120 §13.12, rule 4: a stanza over a limit may be answered with a stanza error.
             _ if cause.is_over_limit() => Condition::PolicyViolation,
             // §11.3, rule 4. The fifth edition of XML 1.0 allows names that we refuse because the parsers of clients
             // do.
@@ -80,7 +80,7 @@ impl Stream {
         self.reject(head, error, effects)
     }
 
-    /// Pushes exactly one stanza effect, because the peer counts the stanza (XEP-0198 §4).
+    /// Rejects one stanza. It yields exactly one stanza or fault, because acks must count it too (XEP-0198 §4).
     fn reject(
         &self,
         head: &[u8],
@@ -101,7 +101,7 @@ impl Stream {
             let stanza = if !is_cut_off && envelope.is_answered() {
                 envelope.stanza
             } else {
-                // An error stanza is never answered.
+                // Use an error stanza as a placeholder, so that the stanza is counted but gets no reply.
                 Stanza::message(MessageType::Error)
             };
             Effect::Fault(Box::new(StanzaFault { stanza, error }))
