@@ -10,7 +10,7 @@ use crate::error::TlsError;
 use crate::session::TlsSession;
 use crate::store::{CertificateSnapshot, CertificateStore};
 
-/// Makes the sessions of one kind of listener. Cheap to clone.
+/// Creates the TLS sessions for one kind of client listener. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Acceptor {
     inner: Arc<Inner>,
@@ -48,7 +48,7 @@ impl Acceptor {
         acceptor
     }
 
-    /// A session for a connection that was accepted.
+    /// Creates a TLS session for a newly accepted connection.
     pub fn session(&self) -> Result<TlsSession, TlsError> {
         self.session_for(None)
     }

@@ -14,7 +14,7 @@ pub enum ActualContent {
     Truncated,
     /// A PEM block whose content cannot be parsed.
     Damaged,
-    /// A key with a passphrase.
+    /// A private key that is encrypted with a passphrase.
     EncryptedKey,
     /// A private key.
     Key,
@@ -26,12 +26,12 @@ pub enum ActualContent {
     Pkcs12,
     /// A PKCS#7 certificate bundle, as text or binary.
     Pkcs7 {
-        /// Whether it is text.
+        /// Whether the bundle is PEM text instead of binary DER.
         is_text: bool,
     },
     /// DER data, probably of the expected kind.
     Binary,
-    /// Anything else.
+    /// Content of no recognised kind.
     Other,
 }
 
@@ -80,19 +80,21 @@ impl ActualContent {
         let new = path.with_extension("new.pem");
         let files = format!("-in {} -out {}", path.display(), new.display());
         match self {
-            Self::Nothing => "it is empty".to_owned(),
-            Self::Truncated => "a block in it has no end; copy the whole file again".to_owned(),
-            Self::Damaged => "a block in it is damaged; copy the whole file again".to_owned(),
+            Self::Nothing => "the file is empty".to_owned(),
+            Self::Truncated => "a PEM block has no end; copy the whole file again".to_owned(),
+            Self::Damaged => "a PEM block is damaged; copy the whole file again".to_owned(),
             Self::EncryptedKey => format!(
                 "the key has a passphrase, which the server cannot prompt for; write it \
                  without one: openssl pkey {files}"
             ),
-            Self::Key => "it holds a private key; have the two files been mixed up?".to_owned(),
+            Self::Key => {
+                "the file holds a private key; have the two files been mixed up?".to_owned()
+            }
             Self::Certificate => {
-                "it holds a certificate; have the two files been mixed up?".to_owned()
+                "the file holds a certificate; have the two files been mixed up?".to_owned()
             }
             Self::Request => {
-                "it holds a certificate signing request; use the certificate that the CA issued for it"
+                "the file holds a certificate signing request; use the certificate that the CA issued for it"
                     .to_owned()
             }
             Self::Pkcs12 => format!(
@@ -111,12 +113,12 @@ impl ActualContent {
                     PemKind::RevocationList => "crl",
                 };
                 format!(
-                    "it is binary (DER); write it as PEM: openssl {command} -inform der {files}"
+                    "the file is binary (DER); write it as PEM: openssl {command} -inform der {files}"
                 )
             }
             Self::Other => {
                 let label = wanted.labels().first().unwrap_or(&"");
-                format!("it has no block that begins with -----BEGIN {label}-----")
+                format!("the file has no block that begins with -----BEGIN {label}-----")
             }
         }
     }

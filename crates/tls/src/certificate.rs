@@ -17,7 +17,7 @@ use crate::error::CertificateError;
 use crate::files::FileContents;
 use crate::pem::{self, PemKind};
 
-/// A chain with its key.
+/// A certificate chain with its private key.
 #[derive(Debug)]
 pub(crate) struct CertifiedChain {
     pub(crate) certified: Arc<CertifiedKey>,
@@ -38,11 +38,11 @@ pub(crate) struct CertificateFields {
     pub(crate) not_after: ASN1Time,
     pub(crate) subject: String,
     pub(crate) issuer: String,
-    /// Whether it is an X.509 version 1 certificate, which has no subject alternative names.
+    /// Whether the certificate is X.509 version 1, which has no subject alternative names.
     pub(crate) is_version_1: bool,
-    /// Whether it has an HTTP URL for its issuer's certificate (Authority Information Access).
+    /// Whether the certificate has an HTTP URL for its issuer's certificate (Authority Information Access).
     pub(crate) has_issuer_on_web: bool,
-    /// False if it has an extended key usage without `clientAuth`.
+    /// False if the certificate has an extended key usage without `clientAuth`.
     pub(crate) allows_client_auth: bool,
     key_id: Option<Vec<u8>>,
     issuer_key_id: Option<Vec<u8>>,
@@ -52,7 +52,7 @@ pub(crate) struct CertificateFields {
 // === impl CertifiedChain ===
 
 impl CertifiedChain {
-    /// Makes a pair of the contents of a chain's file and a key's file, which may be the same.
+    /// Parses a certificate chain and its key from the contents of their files, which may be the same file.
     pub(crate) fn make(
         paths: &[PathBuf],
         contents: &FileContents,
@@ -179,7 +179,7 @@ fn in_order<T: PartialEq>(
     Some(chain)
 }
 
-/// Reads the certificates in the file `path`: at least one.
+/// Parses the certificates in the contents of the file `path`. Fails if there is none.
 pub(crate) fn chain(
     path: &Path,
     file: &[u8],
@@ -194,7 +194,7 @@ fn signing_key(
 ) -> Result<Arc<dyn SigningKey>, CertificateError> {
     let keys: Vec<PrivateKeyDer<'static>> = pem::read(path, file, PemKind::Key)?;
     let key = keys.into_iter().next();
-    // The error of rustls carries no further detail.
+    // Discard the rustls error, because it does not say what is wrong with the key.
     key.and_then(|key| provider.key_provider.load_private_key(key).ok())
         .ok_or_else(|| CertificateError::UnknownKey {
             path: path.to_owned(),

@@ -4,10 +4,10 @@ use x509_parser::asn1_rs::{Error, FromDer, TaggedExplicit, Utf8String};
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::X509Certificate;
 
-/// `id-on-xmppAddr`
+/// The object identifier `id-on-xmppAddr`, which marks a JID in a certificate.
 const XMPP_ADDRESS: &str = "1.3.6.1.5.5.7.8.5";
 
-/// The XMPP addresses in a certificate, given as DER, in their order there; not prepared or checked.
+/// Returns the JIDs in a DER certificate, in certificate order. They are neither normalised nor validated.
 ///
 /// The caller must have verified the certificate. RFC 6120 §13.7.2.2.1 and XEP-0178 §2 decide which address
 /// applies. An unparsable certificate yields none.

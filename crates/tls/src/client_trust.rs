@@ -59,7 +59,7 @@ pub(crate) fn same_name(
     Ok(Arc::new(NameVerifier { authorities, name }))
 }
 
-/// Reads authorities from the PEM text of the file `path`: at least one.
+/// Parses the CA certificates in the PEM text of the file `path`. Fails if there is none.
 pub(crate) fn roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CertificateError> {
     let mut roots = RootCertStore::empty();
     for authority in chain(path, pem)? {

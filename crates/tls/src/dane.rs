@@ -10,7 +10,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use crate::servers::{IdentityError, ServerIdentity};
 
-/// A TLSA record (§2.1) with supported parameters.
+/// A TLSA record (RFC 6698 §2.1) with supported parameters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsaRecord {
     usage: Usage,
@@ -19,7 +19,7 @@ pub struct TlsaRecord {
     data: Vec<u8>,
 }
 
-/// The certificate usage field (§2.1.1, RFC 7218 §2.1).
+/// The certificate usage field of a TLSA record (RFC 6698 §2.1.1, RFC 7218 §2.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Usage {
     /// A CA certificate; PKIX validation must also pass.
@@ -32,14 +32,14 @@ enum Usage {
     DaneEe,
 }
 
-/// The selector field: which part of the certificate is compared (§2.1.2).
+/// The selector field of a TLSA record: which part of the certificate is compared (RFC 6698 §2.1.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Selector {
     Certificate,
     Key,
 }
 
-/// The matching type field (§2.1.3).
+/// The matching type field of a TLSA record: whether the data is compared whole or as a hash (RFC 6698 §2.1.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Matching {
     Whole,
@@ -50,7 +50,7 @@ enum Matching {
 // === impl TlsaRecord ===
 
 impl TlsaRecord {
-    /// Parses a record. Returns `None` if it is unusable (§4.1).
+    /// Parses a TLSA record. Returns `None` if a parameter is unknown, which makes it unusable (RFC 6698 §4.1).
     pub fn new([usage, selector, matching]: [u8; 3], data: &[u8]) -> Option<Self> {
         Some(Self {
             usage: match usage {
@@ -126,7 +126,7 @@ impl ServerIdentity {
         authorities.find(|authority| published.matches(authority))
     }
 
-    /// Returns a copy that trusts only this CA.
+    /// Returns a copy of the peer's chain that is verified against this CA only.
     fn trusting(&self, authority: &CertificateDer<'static>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         roots.add(authority.clone())?;

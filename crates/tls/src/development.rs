@@ -28,11 +28,11 @@ const RENEWAL_MARGIN: u64 = 30 * DAY;
 pub struct DevelopmentFiles {
     /// The certificate chain, for [`Config::certificate`](crate::Config::certificate).
     pub certificate: PathBuf,
-    /// Its key, for [`Config::key`](crate::Config::key).
+    /// The certificate's private key, for [`Config::key`](crate::Config::key).
     pub key: PathBuf,
     /// The authority's certificate: a client that trusts it accepts the server.
     pub ca: PathBuf,
-    /// Whether this call generated the files.
+    /// Whether the files were newly generated instead of reused.
     pub made: bool,
 }
 

@@ -35,7 +35,7 @@ impl Hash {
         }
     }
 
-    /// By the identifier of a hash function. MD5 and SHA-1 count as SHA-256 (RFC 5929 §4.1).
+    /// Looks up a hash function by its object identifier. MD5 and SHA-1 count as SHA-256 (RFC 5929 §4.1).
     fn by_identifier(identifier: &str) -> Option<Self> {
         match identifier {
             // MD5, SHA-1 and SHA-256
@@ -65,7 +65,8 @@ fn hash_of_signature(algorithm: &AlgorithmIdentifier<'_>) -> Option<Hash> {
     }
 }
 
-/// RSASSA-PSS names its hash functions in its parameters: for the message and for the mask.
+/// The hash function of an RSASSA-PSS signature. Its parameters name one for the message and one for the mask, and
+/// the result is `None` unless they are the same.
 fn hash_of_pss(algorithm: &AlgorithmIdentifier<'_>) -> Option<Hash> {
     let Ok(SignatureAlgorithm::RSASSA_PSS(parameters)) = SignatureAlgorithm::try_from(algorithm)
     else {

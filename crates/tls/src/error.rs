@@ -12,75 +12,75 @@ use crate::pem::PemKind;
 /// Why certificates could not be loaded. Each message names the file and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// A table names no certificate, and there is no fallback.
+    /// A configuration table names no certificate, and there is no fallback.
     #[error("{table}.certificate is not set: name a PEM file with the certificate chain")]
     NotConfigured {
-        /// The configuration table.
+        /// The configuration table that lacks a certificate, such as `tls`.
         table: String,
     },
-    /// A table names a certificate or a key, but not both.
+    /// A configuration table names a certificate or a key, but not both.
     #[error("{table}.{missing} is not set: certificate and key belong together, name both")]
     Incomplete {
-        /// The configuration table.
+        /// The incomplete configuration table, such as `tls`.
         table: String,
-        /// The key that is missing.
+        /// The name of the missing setting.
         missing: &'static str,
     },
-    /// A file cannot be read.
+    /// A certificate or key file cannot be read.
     #[error("cannot read {path}: {source}; check the path and that the server may read it")]
     Unreadable {
-        /// The file.
+        /// The path of the unreadable file.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
-    /// A file cannot be written.
+    /// A certificate or key file cannot be written.
     #[error("cannot write {path}: {source}; check that the directory exists and is writable")]
     Unwritable {
-        /// The file or directory.
+        /// The path of the file or directory that cannot be written.
         path: PathBuf,
         /// The I/O error.
         source: io::Error,
     },
-    /// A file is larger than any chain or key.
+    /// A file is too large to be a certificate chain or a key.
     #[error(
         "{path} is larger than {limit} bytes, too large for a certificate or key file; check the path"
     )]
     TooLarge {
-        /// The file.
+        /// The path of the oversized file.
         path: PathBuf,
-        /// The limit in bytes.
+        /// The maximum file size in bytes.
         limit: u64,
     },
     /// A file was written to while it was read.
     #[error("{path} changed while it was being read; retrying shortly")]
     Unsettled {
-        /// The file.
+        /// The path of the file that kept changing.
         path: PathBuf,
     },
     /// A file has the wrong content. The message never quotes it, because it may be a key.
     #[error("{path} holds no {wanted} that can be read: {}", instead.advice(path, *wanted))]
     Unusable {
-        /// The file.
+        /// The path of the file with the wrong content.
         path: PathBuf,
-        /// The expected content.
+        /// The kind of PEM block that the file should hold.
         wanted: PemKind,
-        /// The actual content.
+        /// What the file holds instead.
         instead: ActualContent,
     },
-    /// A key cannot be used.
+    /// A private key is damaged or of an unsupported type.
     #[error(
         "the key in {path} is damaged or of an unsupported type: generate a new key (RSA with 2048 bits or more, \
          ECDSA with P-256, P-384 or P-521, or Ed25519) and get a certificate for it"
     )]
     UnknownKey {
-        /// The file.
+        /// The path of the key file.
         path: PathBuf,
     },
-    /// Authorities or revocation lists cannot be used together.
-    #[error("{path} cannot be used: {reason}")]
+    /// A file of CA certificates or revocation lists cannot be used to verify certificates.
+    #[error("{path} cannot be used to verify certificates: {reason}")]
     Trust {
-        /// The file.
+        /// The path of the CA or revocation list file.
         path: PathBuf,
         /// The error text from rustls.
         reason: String,
@@ -100,9 +100,9 @@ pub enum CertificateError {
     /// A configured name is not a valid DNS name.
     #[error("{table}.name {name:?} is not a DNS name: use a name like cluster.example.org")]
     Name {
-        /// The configuration table.
+        /// The configuration table with the invalid name.
         table: String,
-        /// The name.
+        /// The configured name, which is not a DNS name.
         name: String,
     },
     /// A node's certificate does not contain the cluster's name.
@@ -113,12 +113,12 @@ pub enum CertificateError {
     OtherName {
         /// The certificate's file.
         path: PathBuf,
-        /// The names in it.
+        /// The DNS names that the certificate is issued for.
         names: String,
-        /// The name that it should have.
+        /// The cluster name that the certificate should contain.
         wanted: String,
     },
-    /// A certificate for development could not be made.
+    /// A development certificate could not be generated.
     #[error("cannot generate a development certificate: {0}")]
     Development(#[from] rcgen::Error),
     /// The TLS library refuses the configuration.
@@ -129,11 +129,11 @@ pub enum CertificateError {
 /// Why a TLS session failed. The caller should still send the pending output, which may hold an alert.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum TlsError {
-    /// The peer or its bytes violate TLS, or it sent a fatal alert.
+    /// The peer violated the TLS protocol or sent a fatal alert.
     #[error("TLS failed: {0}")]
     Protocol(#[from] rustls::Error),
     /// Plaintext was to be sent before the handshake was complete.
-    #[error("the TLS handshake is not complete")]
+    #[error("cannot send data before the TLS handshake is complete")]
     Handshaking,
 }
 

@@ -17,11 +17,11 @@ const ATTEMPTS: usize = 4;
 /// Seconds after a change during which a second change may not alter the file's timestamps.
 const TIMESTAMP_GRANULARITY: i64 = 2;
 
-/// The contents of some files, in the order of their paths. Wiped when dropped: one may be a key.
+/// The contents of several files, in the order of their paths. Zeroed on drop, because one may be a private key.
 #[derive(PartialEq, Eq)]
 pub(crate) struct FileContents(Vec<Zeroizing<Vec<u8>>>);
 
-/// A value loaded from files. It is kept if the files change to invalid content.
+/// A value loaded from files. The last valid value stays in use if the files change to invalid content.
 #[derive(Debug)]
 pub(crate) struct LastGood<T> {
     paths: Vec<PathBuf>,
@@ -124,7 +124,7 @@ impl<T> LastGood<T> {
         }
     }
 
-    /// The files.
+    /// The paths of the files that the value is loaded from.
     pub(crate) fn paths(&self) -> &[PathBuf] {
         &self.paths
     }
@@ -150,7 +150,7 @@ impl FileStamp {
             .map(Self)
     }
 
-    /// Whether the files are old enough that any later change will alter the stamp.
+    /// Whether the files' timestamps are old enough that any later write is certain to change them.
     fn is_settled(&self, now: i64) -> bool {
         self.0
             .iter()

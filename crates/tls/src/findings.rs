@@ -37,7 +37,7 @@ pub fn findings(
         .collect())
 }
 
-/// One finding for each of the service `domains` that no configured certificate names.
+/// Returns a warning for each of the service `domains` that no configured certificate names.
 ///
 /// # Errors
 /// When a certificate cannot be used.
@@ -67,7 +67,7 @@ pub fn uncovered_services(
     Ok(domains.filter_map(finding).collect())
 }
 
-/// Loads the configured certificates. The one of `[tls]` is the last.
+/// Loads the configured certificates. The default certificate of `[tls]` comes last.
 fn load_sources(
     default: &Config,
     hosts: &[(String, HostConfig)],
@@ -97,7 +97,7 @@ fn load_sources(
     Ok(sources)
 }
 
-/// Logs a warning for each certain finding.
+/// Logs the warnings about certificates that clients will certainly refuse.
 pub(crate) fn log(table: &str, findings: &[Finding]) {
     for finding in findings.iter().filter(|finding| finding.is_certain) {
         tracing::warn!(table, "{finding}");
@@ -152,10 +152,10 @@ fn name_mismatch(host: &str, facts: &CertificateFields) -> String {
     }
 }
 
-/// Whether the certificate of the issuer is missing.
+/// Returns a warning if the chain file lacks the certificate of the leaf's issuer.
 ///
 /// The file need not contain the root CA, and the server cannot know which roots clients trust. Two signs make the
-/// finding certain: the file contains an unrelated CA, or the certificate has a URL for its issuer. Public CAs add
+/// refusal certain: the file contains an unrelated CA, or the certificate has a URL for its issuer. Public CAs add
 /// that URL, and always issue host certificates through an intermediate.
 fn incomplete(path: &Path, pair: &CertifiedChain) -> Option<Finding> {
     let own = &pair.facts;
@@ -174,7 +174,7 @@ fn incomplete(path: &Path, pair: &CertifiedChain) -> Option<Finding> {
         )
     } else {
         format!(
-            "does not hold the certificate of {issuer}, who has issued it. That is right if clients \
+            "does not hold the certificate of {issuer}, the CA that issued it. That is right if clients \
              trust this authority itself; if it is an intermediate one, name the file with the whole \
              chain"
         )

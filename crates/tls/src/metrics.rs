@@ -3,9 +3,9 @@
 use rookery_telemetry::{CounterFamily, DynamicFamily, FileKind, Gauge, Registry, Reloads, label};
 
 label! {
-    /// How a handshake ended.
+    /// How a TLS handshake with a client ended.
     pub enum HandshakeResult("result") {
-        /// A full handshake.
+        /// A full handshake succeeded.
         Ok = "ok",
         /// A session was resumed.
         Resumed = "resumed",
@@ -13,11 +13,11 @@ label! {
         ClientAlert = "client_alert",
         /// One side does not accept the other's certificate.
         Certificate = "certificate",
-        /// It took too long.
+        /// The handshake timed out.
         Timeout = "timeout",
         /// The client violates TLS, or has no version or cipher in common with us.
         Protocol = "protocol",
-        /// Anything else.
+        /// The handshake failed for another reason.
         Other = "other",
     }
 }
@@ -25,9 +25,9 @@ label! {
 label! {
     /// Result of reloading changed certificate files.
     pub enum ReloadResult("result") {
-        /// They are in use.
+        /// The changed files were loaded and are in use.
         Ok = "ok",
-        /// They are invalid. The previous files stay in use.
+        /// The changed files are invalid. The previous files stay in use.
         Error = "error",
     }
 }
@@ -58,8 +58,8 @@ impl Metrics {
         }
     }
 
-    /// Sets the expiry time, in Unix seconds, of each table's certificate. If there are too many for one series each,
-    /// those that expire first get one.
+    /// Sets the expiry metric, in Unix seconds, of each configuration table's certificate. If there are more
+    /// certificates than the metric may have series, those that expire first are reported.
     pub(crate) fn expire(&self, mut certificates: Vec<(&str, i64)>) {
         certificates.sort_by_key(|(_, not_after)| *not_after);
         self.not_after.set_all(&certificates);

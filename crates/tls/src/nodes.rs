@@ -28,7 +28,7 @@ use crate::files::{FileContents, LastGood};
 use crate::findings::{self, Finding};
 use crate::source::ascii;
 
-/// The table of the configuration.
+/// The name of the configuration table for TLS between nodes.
 pub(crate) const TABLE: &str = "cluster.tls";
 
 /// ALPN id of HTTP/2, which carries the calls between nodes (RFC 9113 §3.2).
@@ -49,7 +49,7 @@ pub struct NodeConfig {
     pub name: String,
 }
 
-/// TLS between this node and the others, with the certificate that is current. Cheap to clone.
+/// Accepts and opens TLS connections between cluster nodes, always with the current certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeTls {
     inner: Arc<Inner>,
@@ -269,7 +269,7 @@ fn refusal(
         Ok(_) => None,
         Err(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => {
             Some(format!(
-                "does not lead to one of its authorities; the certificate of {issuer} is missing in one of the files"
+                "does not lead to a configured CA; the chain or CA file lacks the certificate of {issuer}"
             ))
         }
         Err(error) => Some(format!("cannot be verified, {error}")),

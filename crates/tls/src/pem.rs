@@ -12,15 +12,15 @@ use crate::error::CertificateError;
 /// The kind of PEM block expected in a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PemKind {
-    /// Certificates.
+    /// One or more X.509 certificates.
     Certificate,
     /// A private key.
     Key,
-    /// Revocation lists.
+    /// Certificate revocation lists.
     RevocationList,
 }
 
-/// A block between its two markers.
+/// A PEM block between its `BEGIN` and `END` markers.
 #[derive(Clone, Copy)]
 pub(crate) struct Block<'a> {
     pub(crate) label: &'a str,

@@ -27,7 +27,7 @@ use crate::store::CertificateStore;
 /// The application protocol of streams between servers (XEP-0368 §3).
 const ALPN: &[u8] = b"xmpp-server";
 
-/// Makes TLS sessions with other servers. Cheap to clone.
+/// Performs the TLS handshakes of s2s connections. Cheap to clone.
 #[derive(Clone)]
 pub struct ServerTls {
     store: Arc<CertificateStore>,
@@ -38,7 +38,7 @@ pub struct ServerTls {
 /// The certificate chain that a remote server presented.
 #[derive(Clone)]
 pub struct ServerIdentity {
-    /// Empty unless the peer has proved that it holds the key.
+    /// The peer's certificates; empty unless the peer has proved that it holds the private key.
     pub(crate) chain: Vec<CertificateDer<'static>>,
     /// Why the peer's handshake signature could not be checked.
     pub(crate) unsupported: Option<Error>,
@@ -50,18 +50,18 @@ pub struct ServerIdentity {
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// The server presented no certificate.
-    #[error("it shows no certificate")]
+    #[error("the server presented no certificate")]
     Absent,
-    /// Its format or key is not supported.
-    #[error("it is too old or unusual to be checked: {0}")]
+    /// The certificate's format or key is not supported.
+    #[error("the certificate is too old or unusual to be checked: {0}")]
     Unsupported(Error),
     /// The domain is not a valid DNS name.
     #[error("the domain is not a valid DNS name")]
     Name,
     /// The certificate matches none of the domain's TLSA records (RFC 6698).
-    #[error("it matches none of the domain's TLSA records")]
+    #[error("the certificate matches none of the domain's TLSA records")]
     Unpublished,
-    /// It is not valid for the domain.
+    /// The certificate is not valid for the domain.
     #[error("{}", describe_error(.0))]
     Invalid(Error),
 }
@@ -71,10 +71,10 @@ fn describe_error(error: &Error) -> String {
     use rustls::CertificateError::{NotValidForName, NotValidForNameContext, UnknownIssuer};
     match error {
         Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. }) => {
-            "it is for other names".to_owned()
+            "the certificate is for other names".to_owned()
         }
         Error::InvalidCertificate(UnknownIssuer) => {
-            "no trusted authority has signed it, or an intermediate certificate is missing"
+            "no trusted CA has signed the certificate, or an intermediate certificate is missing"
                 .to_owned()
         }
         other => other.to_string(),
@@ -88,10 +88,10 @@ struct OwnCertificate(Arc<CertifiedKey>);
 // === impl ServerTls ===
 
 impl ServerTls {
-    /// Trusts the authorities in this PEM file, or else those that the system trusts.
+    /// Creates the s2s TLS settings, which trust the CAs in the PEM file `authorities`, or else the system's CAs.
     ///
     /// # Errors
-    /// When there are none.
+    /// Fails if no CA certificate can be loaded.
     pub fn new(
         store: &Arc<CertificateStore>,
         authorities: Option<&Path>,
@@ -112,10 +112,10 @@ impl ServerTls {
         })
     }
 
-    /// Reads the file of authorities, as [`new`](Self::new) does.
+    /// Checks that the CA file can be loaded, as [`new`](Self::new) would load it.
     ///
     /// # Errors
-    /// When it cannot be read, or has none.
+    /// Fails if the file cannot be read or holds no CA certificate.
     pub fn check_authorities(authorities: Option<&Path>) -> Result<(), CertificateError> {
         trusted(authorities).map(drop)
     }
@@ -241,7 +241,7 @@ impl ServerIdentity {
     /// in both directions, because few CAs issue client certificates.
     ///
     /// # Errors
-    /// Returns the reason why it is not.
+    /// Why the certificate is not valid for the domain.
     pub fn proves(&self, domain: &str) -> Result<(), IdentityError> {
         if let Some(error) = &self.unsupported {
             return Err(IdentityError::Unsupported(error.clone()));

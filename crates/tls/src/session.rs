@@ -18,17 +18,17 @@ use crate::store::CertificateSnapshot;
 #[derive(Debug)]
 pub struct TlsSession {
     connection: ServerConnection,
-    /// The certificates, or `None` if the HTTP listener did the handshake.
+    /// The certificates that this session chooses from, or `None` if the HTTP listener did the handshake.
     loaded: Option<Arc<CertificateSnapshot>>,
     /// Whether the pending output (session tickets) can wait for the next write.
     can_wait: bool,
     peer_closed: bool,
 }
 
-/// What a handshake agreed on.
+/// The parameters negotiated in a TLS handshake.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsInfo {
-    /// `1.2` or `1.3`; `none` before the handshake.
+    /// The TLS version: `1.2` or `1.3`; `none` before the handshake.
     pub version: &'static str,
     /// The name of the cipher suite as the IANA registry has it.
     pub cipher: &'static str,
@@ -54,7 +54,7 @@ impl TlsSession {
         loaded: Arc<CertificateSnapshot>,
     ) -> Result<Self, TlsError> {
         let mut connection = ServerConnection::new(config)?;
-        // The caller bounds what it sends; a second bound here could only cut a batch in two.
+        // The caller already limits how much it sends. A limit in rustls would only truncate a batch.
         connection.set_buffer_limit(None);
         Ok(Self {
             connection,
@@ -77,7 +77,7 @@ impl TlsSession {
         session
     }
 
-    /// Takes what the socket gave, drives the handshake, and appends what it decrypts to `plaintext`.
+    /// Processes bytes from the socket: advances the handshake and appends the decrypted data to `plaintext`.
     ///
     /// Bytes after the peer's `close_notify` are dropped. After an error the session is over; plaintext
     /// that came before the error has been appended all the same.
@@ -89,7 +89,7 @@ impl TlsSession {
         let was_handshaking = self.is_handshaking();
         self.can_wait = false;
         while !ciphertext.is_empty() {
-            // Fails only when plaintext has not been taken, and it is taken in each round.
+            // `read_tls` fails only if the plaintext buffer is full, and each iteration empties that buffer.
             match self.connection.read_tls(&mut ciphertext) {
                 Ok(0) | Err(_) => break,
                 Ok(_) => {}
@@ -98,7 +98,8 @@ impl TlsSession {
             self.take_plaintext(plaintext);
             self.peer_closed |= processed?.peer_has_closed();
         }
-        // After the client's Finished, TLS 1.3 sends only tickets (RFC 8446 §4.6.1). TLS 1.2 sends its own Finished.
+        // After the client's Finished, TLS 1.3 sends only tickets (RFC 8446 §4.6.1), which can be deferred. TLS 1.2
+        // must send its own Finished at once.
         let is_complete = was_handshaking && !self.is_handshaking();
         self.can_wait = is_complete && self.version() == "1.3";
         Ok(())
@@ -170,7 +171,7 @@ impl TlsSession {
         }
     }
 
-    /// What the handshake agreed on.
+    /// The parameters negotiated in the handshake.
     pub fn info(&self) -> TlsInfo {
         let sni = self.connection.server_name();
         let peer = self.connection.peer_certificates().unwrap_or_default();

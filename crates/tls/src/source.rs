@@ -15,7 +15,7 @@ use crate::store::CertificateInfo;
 #[derive(Debug)]
 pub(crate) struct CertificateSource {
     pub(crate) table: String,
-    /// In ASCII and lower case.
+    /// The hosts that use the certificate, in lower-case ASCII.
     pub(crate) hosts: Vec<String>,
     pub(crate) pair: LastGood<Arc<CertifiedChain>>,
 }
@@ -62,7 +62,7 @@ impl CertificateSource {
     }
 }
 
-/// Both paths, or neither.
+/// Returns the certificate and key paths, or `None` if neither is set. Fails if only one is set.
 pub(crate) fn pair_paths(
     table: &str,
     certificate: Option<&PathBuf>,

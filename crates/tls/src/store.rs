@@ -36,22 +36,22 @@ pub struct CertificateStore {
 /// Summary of a loaded certificate, for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateInfo {
-    /// The configuration table that names it.
+    /// The configuration table that names the certificate.
     pub table: String,
-    /// The file with its chain.
+    /// The path of the certificate chain file.
     pub path: PathBuf,
-    /// The DNS names and IP addresses that it is issued for.
+    /// The DNS names and IP addresses that the certificate is issued for.
     pub names: Vec<String>,
-    /// When it expires, in seconds since 1970-01-01T00:00:00Z.
+    /// When the certificate expires, in seconds since 1970-01-01T00:00:00Z.
     pub not_after: i64,
 }
 
-/// Result of a reload. Unchanged files are not listed.
+/// Result of a certificate reload. Unchanged files are not listed.
 #[derive(Debug, Default)]
 pub struct ReloadReport {
-    /// The tables whose new files are in use.
+    /// The configuration tables whose new files are in use.
     pub changed: Vec<String>,
-    /// The tables whose new files are invalid, with the errors. Their previous files stay in use.
+    /// The configuration tables whose new files are invalid, with the errors. Their previous files stay in use.
     pub refused: Vec<(String, CertificateError)>,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct CertificateSnapshot {
     client_verifier: Verifier,
 }
 
-/// Resolves each handshake against the store's current snapshot.
+/// Selects the certificate for each handshake from the store's latest certificates, so that reloads take effect.
 #[derive(Debug)]
 struct CurrentResolver(Arc<CertificateStore>);
 
@@ -72,20 +72,20 @@ struct CurrentResolver(Arc<CertificateStore>);
 #[derive(Debug, Default)]
 struct NameIndex {
     exact: HashMap<String, Arc<CertifiedChain>>,
-    /// Keyed by the part of the name after `*.`.
+    /// Wildcard certificates, keyed by the part of the name after `*.`.
     wildcard: HashMap<String, Arc<CertifiedChain>>,
 }
 
 /// The configured certificate files and their reload state.
 #[derive(Debug)]
 struct CertificateFiles {
-    /// The settings that name them.
+    /// The `[tls]` and `[host.tls]` settings that name the certificate files.
     named: (Config, Vec<(String, HostConfig)>),
-    /// Never empty. The last one is the fallback for a missing or unknown SNI name.
+    /// The configured certificates; never empty. The last one is the fallback for a missing or unknown SNI name.
     sources: Vec<CertificateSource>,
     client_trust: Option<LastGood<Verifier>>,
     nodes: Option<NodeTls>,
-    /// The tables whose latest files are invalid.
+    /// The configuration tables whose latest files are invalid.
     bad: BTreeSet<String>,
 }
 
@@ -304,12 +304,12 @@ impl CertificateSnapshot {
         }
     }
 
-    /// Whether both were loaded at the same moment.
+    /// Whether both snapshots come from the same load of the certificate files.
     pub(crate) fn is_as_current_as(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.names, &other.names)
     }
 
-    /// Whether all clients see the same certificates with both.
+    /// Whether both snapshots give every client the same certificate.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.is_as_current_as(other) && Arc::ptr_eq(&self.fallback, &other.fallback)
     }

@@ -1,4 +1,4 @@
-//! Keeps certificates current while their files change.
+//! Reloads certificates when their files change.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use rookery_lifecycle::{DrainSignal, ScopeClosed, TaskScope, watch_files};
 
 use crate::store::CertificateStore;
 
-/// Starts a task that reloads what has changed, until the drain starts or the scope ends.
+/// Starts a task that reloads changed certificate files, until the node begins to shut down or `scope` closes.
 pub fn watch(
     store: Arc<CertificateStore>,
     scope: &TaskScope,
