@@ -17,13 +17,13 @@ use tokio::time::timeout;
 use super::transport::Transport;
 use super::{AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
 
-/// How an order is polled while the authority validates, and again while it signs.
+/// How often to poll an ACME order while the CA validates the names, and again while it signs the certificate.
 const POLLING: RetryPolicy = RetryPolicy::new()
     .initial_delay(Duration::from_millis(250))
     .backoff(1.25)
     .timeout(Duration::from_secs(5 * 60));
 
-/// The limit for a whole order.
+/// Timeout for a whole certificate order.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 
 const ACCOUNT_DOES_NOT_EXIST: &str = "urn:ietf:params:acme:error:accountDoesNotExist";
@@ -39,7 +39,7 @@ pub(crate) struct AcmeClient {
 // === impl AcmeConfig ===
 
 impl AcmeConfig {
-    /// Whether the account in this file belongs to another authority than the configured one.
+    /// Whether the ACME account in this file belongs to a CA other than the configured one.
     pub(crate) fn is_foreign_account(&self, account_file: &Path) -> bool {
         let stored = std::fs::read(account_file).unwrap_or_default();
         let stored: Value = serde_json::from_slice(&stored).unwrap_or_default();
@@ -67,7 +67,7 @@ impl AcmeClient {
         })
     }
 
-    /// How long the authority asked to wait when it refused a request (RFC 8555 §6.6).
+    /// How long the CA asked this client to wait when it refused a request (RFC 8555 §6.6).
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         self.transport.refused_for()
     }
@@ -75,7 +75,7 @@ impl AcmeClient {
     /// Orders a certificate for these ASCII names, and returns its key and chain as PEM.
     ///
     /// # Errors
-    /// The authority's reason, where it gives one.
+    /// Fails if the order is refused or times out. The error includes the CA's reason, if it gives one.
     pub(crate) async fn order(
         &self,
         names: &[String],
@@ -122,8 +122,8 @@ impl AcmeClient {
     ) -> Result<Order, AcmeError> {
         let account = self.account().await?;
         let identifiers: Vec<_> = names.iter().cloned().map(Identifier::Dns).collect();
-        // RFC 9773 §5: naming the predecessor can exempt the order from rate limits. The authority may not support
-        // that, or may know of another successor already.
+        // RFC 9773 §5: naming the certificate being replaced can exempt the order from rate limits. The CA may not
+        // support that, or may know of another replacement already, so fall back to a plain order.
         if let Some(id) = replaces.and_then(|issued| issued.id.clone()) {
             match account
                 .new_order(&NewOrder::new(&identifiers).replaces(id))
@@ -195,7 +195,7 @@ impl AcmeClient {
     }
 }
 
-/// Publishes the HTTP challenges of an order (§8.3) and waits for the authority's verdict.
+/// Publishes the HTTP challenges of an order (RFC 8555 §8.3) and waits until the CA has validated them.
 async fn validate(order: &mut Order, challenges: &Challenges) -> Result<OrderStatus, AcmeError> {
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {

@@ -7,12 +7,12 @@ use instant_acme::CertificateIdentifier;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::pem::Pem;
 
-/// An issued certificate.
+/// The lifetime and id of a certificate that the ACME CA has issued.
 #[derive(Clone, Debug)]
 pub(crate) struct IssuedCertificate {
     /// The time from `notBefore` to `notAfter`.
     pub(crate) lifetime: Duration,
-    /// Its id for renewal information (RFC 9773 §4.1), if it has an authority key identifier.
+    /// The certificate's id for renewal information (RFC 9773 §4.1), if it has an authority key identifier.
     pub(super) id: Option<CertificateIdentifier<'static>>,
 }
 

@@ -38,7 +38,7 @@ pub struct AcmeConfig {
     pub names: Vec<String>,
 }
 
-/// The challenge responses, keyed by the last path segment.
+/// The responses to pending http-01 challenges, keyed by token (the last segment of the URL path).
 #[derive(Clone, Debug, Default)]
 pub struct Challenges(Arc<Mutex<HashMap<String, String>>>);
 
@@ -49,13 +49,13 @@ enum AcmeError {
     #[error("{0}")]
     Authority(#[from] instant_acme::Error),
     /// The authority could not validate some names. Holds each name with the authority's reason.
-    #[error("validation failed: {0}")]
+    #[error("domain validation failed: {0}")]
     Validation(String),
     /// The order did not finish in time.
-    #[error("the authority did not finish the order in time")]
+    #[error("the ACME CA did not finish the certificate order in time")]
     Timeout,
     /// The authority sent something other than what RFC 8555 or RFC 9773 prescribes.
-    #[error("the authority sent an invalid {0}")]
+    #[error("the ACME CA sent an invalid {0}")]
     Invalid(&'static str),
     /// A file cannot be read or written.
     #[error("{}: {}", .0.display(), .1)]

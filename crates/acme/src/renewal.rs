@@ -13,11 +13,11 @@ use tokio::time::sleep;
 use crate::schedule::{Schedule, Step};
 use crate::{AcmeClient, AcmeConfig, AcmeError, Challenges, IssuedCertificate, write_private};
 
-/// The longest sleep, after which a changed configuration or clock is noticed.
+/// The longest time that the renewal task sleeps, so that it notices changed host names or a changed clock.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 label! {
-    /// How an order ended.
+    /// How an ACME certificate order ended.
     enum OrderOutcome("outcome") {
         /// The certificate was issued and stored.
         Issued = "issued",
@@ -31,7 +31,7 @@ label! {
 pub struct Renewal {
     config: AcmeConfig,
     directory: PathBuf,
-    /// The names that `schedule` is for.
+    /// The DNS names of the certificate whose renewal `schedule` tracks.
     names: Vec<String>,
     schedule: Schedule,
     challenges: Challenges,
@@ -40,7 +40,7 @@ pub struct Renewal {
     orders: CounterFamily<OrderOutcome>,
 }
 
-/// Where the certificate and its key are, in one file.
+/// The path of the file that holds both the ACME certificate and its key.
 pub fn certificate_path(directory: &Path) -> PathBuf {
     directory.join("acme.pem")
 }
@@ -147,8 +147,8 @@ impl Renewal {
     }
 
     async fn order(&self, client: &AcmeClient) -> Result<IssuedCertificate, AcmeError> {
-        // This finds an unwritable directory before an order uses up a rate limit. After a change of authority it also
-        // invalidates the old certificate's due time before the new account replaces the old one.
+        // Write the renewal time first, to find an unwritable directory before an order uses up a rate limit. After a
+        // change of CA, this also marks the old certificate as due before the new account replaces the old one.
         self.store_due_time()?;
         let current = self.current();
         let pem = client.order(&self.names, current.as_ref(), &self.challenges);
@@ -193,7 +193,7 @@ impl Renewal {
         IssuedCertificate::read(&pem).filter(|_| self.schedule.renew_at() > 0)
     }
 
-    /// When the stored certificate is due; 0 if it is for other names or from another authority.
+    /// When the stored certificate is due for renewal; 0 if it is for other names or from another CA.
     fn stored_due_time(&self) -> u64 {
         let stored = std::fs::read_to_string(renewal_path(&self.directory)).unwrap_or_default();
         let (seconds, names) = stored.split_once(' ').unwrap_or_default();
@@ -210,7 +210,7 @@ impl Renewal {
     }
 }
 
-/// The file with the due time and the names of the certificate.
+/// The path of the file that stores the certificate's renewal time and names.
 fn renewal_path(directory: &Path) -> PathBuf {
     directory.join("acme-renewal")
 }

@@ -6,17 +6,17 @@ const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
 
-/// The delay after a failed order doubles from the first value to the second.
+/// The delay after a failed order starts at `FIRST_RETRY` and doubles up to `MAX_RETRY`.
 const FIRST_RETRY: u64 = 5 * MINUTE;
 const MAX_RETRY: u64 = DAY;
 
-/// The longest `Retry-After` that is obeyed. Let's Encrypt counts certificates by the week.
+/// The longest `Retry-After` that is obeyed: a week, which is the period of Let's Encrypt's certificate limits.
 const MAX_RETRY_AFTER: u64 = 7 * DAY;
 
 /// How often renewal information is fetched (RFC 9773 §4.3).
 const INFO_INTERVAL: u64 = 6 * HOUR;
 
-/// The next thing to do.
+/// The next action of the certificate renewal task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     Order,
@@ -26,7 +26,7 @@ pub(super) enum Step {
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
-    /// When the certificate is due; 0 if there is none.
+    /// When the certificate is due for renewal; 0 if there is no certificate.
     renew_at: u64,
     /// No order is placed before this time.
     not_before: u64,
@@ -41,7 +41,7 @@ impl Schedule {
         self.renew_at
     }
 
-    /// Sets when the certificate is due, for a new set of names. The delay after failures stays.
+    /// Sets the renewal time after the names have changed. The back-off after failed orders is kept.
     pub(super) fn set_due(&mut self, renew_at: u64) {
         self.renew_at = renew_at;
     }
@@ -59,7 +59,8 @@ impl Schedule {
         }
     }
 
-    /// A certificate was issued. Counting its lifetime from `now` keeps a wrong clock from causing a loop of orders.
+    /// Schedules the renewal of a new certificate. Its lifetime is counted from `now`, not from its own dates, so that
+    /// a wrong clock cannot cause a loop of orders.
     pub(super) fn issued(&mut self, now: u64, lifetime: u64) {
         *self = Self {
             renew_at: now + lifetime / 3 * 2,
@@ -69,7 +70,7 @@ impl Schedule {
         };
     }
 
-    /// An order failed. Returns the delay until the next one.
+    /// Records a failed order, and returns the seconds until the next attempt.
     pub(super) fn failed(&mut self, now: u64, retry_after: Option<u64>) -> u64 {
         let backoff = FIRST_RETRY.saturating_mul(2_u64.saturating_pow(self.failures));
         let asked = retry_after.unwrap_or(0).min(MAX_RETRY_AFTER);
@@ -79,8 +80,8 @@ impl Schedule {
         delay
     }
 
-    /// Renewal information was requested. A window moves the renewal to a random time within it (RFC 9773 §4.2), but
-    /// only to an earlier one: the default time is safe whatever the authority suggests.
+    /// Moves the renewal to a random time within the CA's suggested window, if there is one (RFC 9773 §4.2).
+    /// It only ever moves earlier, because the default time is safe whatever the CA suggests.
     pub(super) fn informed(&mut self, now: u64, window: Option<Range<u64>>, random: u64) {
         self.next_info = now + INFO_INTERVAL;
         if let Some(window) = window.filter(|window| self.renew_at > window.end) {

@@ -67,7 +67,7 @@ impl Transport {
         while let Some(chunk) = received.chunk().await.map_err(with_causes)? {
             body.extend_from_slice(&chunk);
             if body.len() > MAX_RESPONSE_BYTES {
-                return Err(Error::Other("the response is too large".into()));
+                return Err(Error::Other("the ACME CA's response is too large".into()));
             }
         }
         let mut response = http::Response::new(body.freeze());
@@ -110,7 +110,8 @@ impl HttpClient for Transport {
     }
 }
 
-/// reqwest's own text names only the URL. A timeout or an untrusted certificate is among the sources.
+/// Converts a reqwest error and includes its sources in the text. reqwest's own text names only the URL, and hides
+/// causes such as a timeout or an untrusted certificate.
 fn with_causes(error: reqwest::Error) -> Error {
     let first: &dyn StdError = &error;
     let causes = std::iter::successors(Some(first), |&error| error.source());
