@@ -24,7 +24,7 @@ impl ClientId {
         Self(bytes)
     }
 
-    /// The bytes.
+    /// The raw bytes of the client id.
     pub fn bytes(self) -> [u8; 16] {
         self.0
     }

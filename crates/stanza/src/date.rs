@@ -5,9 +5,9 @@
 
 /// Milliseconds in one day.
 const DAY: i64 = 86_400_000;
-/// 0000-01-01T00:00:00.000Z.
+/// The earliest time that can be formatted: 0000-01-01T00:00:00.000Z.
 const FIRST: i64 = -719_528 * DAY;
-/// 9999-12-31T23:59:59.999Z.
+/// The latest time that can be formatted: 9999-12-31T23:59:59.999Z.
 const LAST: i64 = 2_932_897 * DAY - 1;
 
 /// Formats a time in the DateTime profile (XEP-0082 §3.2), in UTC: `1969-07-21T02:56:15Z`.
@@ -84,7 +84,7 @@ fn parse_zone(text: &str) -> Option<i64> {
     (hour <= 14 && minute < 60).then_some(sign * (hour * 60 + minute))
 }
 
-/// Exactly `count` decimal digits.
+/// Parses a number of exactly `count` decimal digits.
 fn digits(text: &str, count: usize) -> Option<i64> {
     let all = text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit());
     if all { text.parse().ok() } else { None }

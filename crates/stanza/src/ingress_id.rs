@@ -1,7 +1,7 @@
 //! Deduplication key of a stanza.
 
-/// Identifies a stanza that arrives a second time: after a crash, by another route, or because a store command
-/// timed out but still took effect.
+/// Deduplication id, by which a stanza is recognised if it arrives a second time: after a crash, by another route, or
+/// because a store command timed out but still took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct IngressId {
     /// The stream or session that received the stanza. The value is never reused.

@@ -1,10 +1,10 @@
-//! Ids of message log rows: ordered by time, unique and unguessable.
+//! Ids of message log entries: ordered by time, unique and unguessable.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// Number of low bits of the order that count the rows within one millisecond. Beyond that, ids run ahead of the
-/// clock.
+/// Number of low bits of an id's sort key that count the log entries within one millisecond. If they overflow, the
+/// time in the ids runs ahead of the clock.
 const SEQUENCE_BITS: u32 = 20;
 /// The latest clock time that an id uses, in unix milliseconds (the year 2109). The cap keeps a wrong clock from
 /// exhausting the remaining ids.
@@ -12,25 +12,25 @@ const MAX_TIME_MS: u64 = 1 << 42;
 /// Length of an id in hexadecimal digits.
 const HEX_LEN: usize = 32;
 
-/// The id of a row of an account's log, which is also the stanza id of its message (XEP-0359 §3).
+/// The id of an entry in an account's message log, which is also the stanza id of its message (XEP-0359 §3).
 ///
-/// The first half orders the account's rows. It is the time of the append, or just above the previous row if the
-/// clock stood still or went back. The second half is random, so that ids cannot be guessed.
+/// The first half is the sort key. It is the time of the append, or just above the previous entry's key if the clock
+/// stood still or went back. The second half is random, so that ids cannot be guessed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId {
     order: u64,
     salt: u64,
 }
 
-/// Error for a string that is not a valid row id.
+/// Error for a string that is not a valid id of a message log entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("invalid row id")]
+#[error("invalid id of a stored message")]
 pub struct NotARowId;
 
 // === impl RowId ===
 
 impl RowId {
-    /// Returns the id of the row after `last`, appended at `now` (unix milliseconds). The salt must be
+    /// Returns the id of the log entry after `last`, appended at `now` (unix milliseconds). The salt must be
     /// unpredictable.
     pub fn next(last: Option<Self>, now: u64, salt: u64) -> Self {
         let by_time = Self::order_at(now);
@@ -43,22 +43,22 @@ impl RowId {
         Self { order, salt }
     }
 
-    /// The lowest order that a row of this time can have (milliseconds since 1970).
+    /// The lowest sort key that a log entry appended at this time (unix milliseconds) can have.
     pub fn order_at(time: u64) -> u64 {
         time.min(MAX_TIME_MS) << SEQUENCE_BITS
     }
 
-    /// The sort key among the account's rows; below 2^63.
+    /// The sort key of the entry within its message log; below 2^63.
     pub fn order(self) -> u64 {
         self.order
     }
 
-    /// The random half.
+    /// The random half of the id.
     pub fn salt(self) -> u64 {
         self.salt
     }
 
-    /// The time of the append, in unix milliseconds. It never decreases within a log.
+    /// When the entry was appended, in unix milliseconds. It never decreases within a message log.
     pub fn time(self) -> u64 {
         self.order >> SEQUENCE_BITS
     }

@@ -22,7 +22,7 @@ pub enum ErrorType {
 }
 
 impl ErrorType {
-    /// The name on the wire.
+    /// The error type as written in the `type` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Auth => "auth",
@@ -33,7 +33,7 @@ impl ErrorType {
         }
     }
 
-    /// Parses the name on the wire.
+    /// Parses the `type` attribute of an error.
     pub fn from_name(name: &str) -> Option<Self> {
         [
             Self::Auth,
@@ -47,7 +47,7 @@ impl ErrorType {
     }
 }
 
-/// One row for each condition: its documentation, variant, name on the wire and usual type.
+/// Defines the stanza error conditions from one line each: documentation, variant, element name and default type.
 macro_rules! conditions {
     ($($(#[$doc:meta])+ $variant:ident = $name:literal, $error_type:ident;)+) => {
         /// What is wrong with a stanza: the defined conditions of RFC 6120 §8.3.3.
@@ -61,7 +61,7 @@ macro_rules! conditions {
             /// All conditions, in the order of RFC 6120.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The name on the wire.
+            /// The name of the condition's XML element.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
@@ -98,7 +98,7 @@ conditions! {
     JidMalformed = "jid-malformed", Modify;
     /// §8.3.3.9: the request does not meet the recipient's criteria.
     NotAcceptable = "not-acceptable", Modify;
-    /// §8.3.3.10: nobody is allowed to do this.
+    /// §8.3.3.10: no entity is allowed to perform the requested action.
     NotAllowed = "not-allowed", Cancel;
     /// §8.3.3.11: the sender has to provide (better) credentials first.
     NotAuthorized = "not-authorized", Auth;
@@ -121,7 +121,7 @@ conditions! {
     ServiceUnavailable = "service-unavailable", Cancel;
     /// §8.3.3.20: a subscription is necessary first.
     SubscriptionRequired = "subscription-required", Auth;
-    /// §8.3.3.21: none of the others; used with an application-specific condition. Any type may go with it.
+    /// §8.3.3.21: no other condition applies; used with an application-specific condition and any error type.
     UndefinedCondition = "undefined-condition", Cancel;
     /// §8.3.3.22: the request was not expected at this time.
     UnexpectedRequest = "unexpected-request", Wait;
@@ -168,7 +168,7 @@ impl StanzaError {
         }
     }
 
-    /// Overrides the default type.
+    /// Overrides the error type that the condition has by default.
     pub fn with_type(mut self, error_type: ErrorType) -> Self {
         self.error_type = error_type;
         self

@@ -7,7 +7,7 @@ use rookery_xml::Element;
 use std::borrow::Cow;
 use std::fmt;
 
-/// One row for each condition: its documentation, variant and name on the wire.
+/// Defines the stream error conditions from one line each: documentation, variant and element name.
 macro_rules! conditions {
     ($($(#[$doc:meta])+ $variant:ident = $name:literal;)+) => {
         /// Why a stream ends: the defined conditions of RFC 6120 §4.9.3.
@@ -20,7 +20,7 @@ macro_rules! conditions {
             /// All conditions, in the order of RFC 6120.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The name on the wire.
+            /// The name of the condition's XML element.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
@@ -71,7 +71,7 @@ conditions! {
     SeeOtherHost = "see-other-host";
     /// §4.9.3.20: the server is shutting down.
     SystemShutdown = "system-shutdown";
-    /// §4.9.3.21: none of the others; used with an application-specific condition.
+    /// §4.9.3.21: no other condition applies; used with an application-specific condition.
     UndefinedCondition = "undefined-condition";
     /// §4.9.3.22: an encoding other than UTF-8.
     UnsupportedEncoding = "unsupported-encoding";
@@ -182,7 +182,7 @@ impl StreamError {
     pub fn to_bytes(&self) -> Bytes {
         let mut out = b"<stream:error>".to_vec();
         for child in self.to_element().children() {
-            // No namespace equals the default namespace given here, so each child declares its own.
+            // Pass an empty default namespace, so that each child declares its own namespace.
             child.write("", &mut out);
         }
         out.extend_from_slice(b"</stream:error>");

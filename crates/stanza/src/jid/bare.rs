@@ -54,7 +54,7 @@ impl BareJid {
         self.0.local()
     }
 
-    /// The domainpart.
+    /// The domainpart of the JID.
     pub fn domain(&self) -> &str {
         self.0.domain()
     }

@@ -34,11 +34,11 @@ pub enum JidPart {
 /// What is wrong with a part of an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JidFault {
-    /// It has zero octets.
+    /// The part is empty.
     Empty,
-    /// It has more octets than its limit: 1023 (RFC 7622 §3), for domains also those of RFC 1034 §3.1.
+    /// The part exceeds its length limit: 1023 octets (RFC 7622 §3), for domains also those of RFC 1034 §3.1.
     TooLong,
-    /// It has characters that are not allowed in this part or in this order.
+    /// The part has characters that are not allowed in it, or not in this order.
     NotAllowed,
     /// A resourcepart in an address that may not have one.
     Unexpected,
@@ -48,9 +48,9 @@ pub enum JidFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the {part} {fault}")]
 pub struct JidError {
-    /// The invalid part.
+    /// The part of the JID that is invalid.
     pub part: JidPart,
-    /// The problem with that part.
+    /// What is wrong with the invalid part.
     pub fault: JidFault,
 }
 
@@ -152,7 +152,7 @@ impl Jid {
 
     /// Wraps prepared text, given the offsets at which its domainpart begins and ends.
     fn of(text: Arc<str>, domain: usize, bare: usize) -> Result<Self, JidError> {
-        // Three parts of at most 1023 octets each fit.
+        // Three parts of at most 1023 octets each always fit 16-bit offsets.
         let at = |offset: usize| {
             u16::try_from(offset).map_err(|_| JidPart::Domain.fault(JidFault::TooLong))
         };
@@ -169,7 +169,7 @@ impl Jid {
         self.text.get(..usize::from(self.domain).checked_sub(1)?)
     }
 
-    /// The domainpart.
+    /// The domainpart of the JID.
     pub fn domain(&self) -> &str {
         self.text
             .get(usize::from(self.domain)..usize::from(self.bare))

@@ -35,8 +35,8 @@ pub(super) fn is_plain(local: Option<&str>, domain: &str, resource: Option<&str>
         })
 }
 
-/// True for a domain that is in lower case and short, without an empty label, a hyphen at an end of a label,
-/// or an A-label: all of these have two separators side by side, or one at an end.
+/// Whether a domain needs no preparation: short, lower-case ASCII, with no dot or hyphen next to another or at an end.
+/// That one test excludes empty labels, hyphens at the ends of labels, and punycode (`xn--`).
 fn is_plain_domain(domain: &str) -> bool {
     let mut after_separator = true;
     for byte in domain.bytes() {
@@ -113,7 +113,7 @@ pub(super) fn domainpart(text: &str) -> Result<Cow<'_, str>, JidError> {
 /// §3.3.1. The name of a new account must pass this check.
 ///
 /// # Errors
-/// When it is empty, too long, or has characters that are not allowed.
+/// When the localpart is empty, too long, or has characters that are not allowed.
 pub fn enforce_localpart(text: &str) -> Result<String, JidError> {
     check_length(text, JidPart::Local)?;
     let enforced =
@@ -126,7 +126,7 @@ pub fn enforce_localpart(text: &str) -> Result<String, JidError> {
 /// (§3.5, example 18). A resource that a client requests must pass this check.
 ///
 /// # Errors
-/// When it is empty, too long, or has characters that are not allowed.
+/// When the resourcepart is empty, too long, or has characters that are not allowed.
 pub fn enforce_resourcepart(text: &str) -> Result<String, JidError> {
     check_length(text, JidPart::Resource)?;
     let enforced = precis::<OpaqueString>(text)
@@ -150,8 +150,8 @@ fn precis<Profile: PrecisFastInvocation>(text: &str) -> Option<String> {
     None
 }
 
-/// Runs the output of an older profile through the newer one, if that accepts it, so that preparation is
-/// idempotent.
+/// Runs the output of an RFC 6122 stringprep profile through the PRECIS profile, if PRECIS accepts it, so that
+/// preparing the result again does not change it.
 fn older<Profile: PrecisFastInvocation>(prepared: String) -> String {
     precis::<Profile>(&prepared).unwrap_or(prepared)
 }
@@ -206,14 +206,14 @@ fn is_bidi_ordered(text: &str) -> bool {
 /// Checks the rules for a prepared localpart beyond its profile.
 fn check_localpart(prepared: &str) -> Result<(), JidError> {
     check_length(prepared, JidPart::Local)?;
-    // RFC 7622 §3.3.1.
+    // RFC 7622 §3.3.1 excludes these characters from a localpart.
     if prepared.contains(['"', '&', '\'', '/', ':', '<', '>', '@']) {
         return Err(JidPart::Local.fault(JidFault::NotAllowed));
     }
     Ok(())
 }
 
-/// Checks the number of octets of any part.
+/// Checks that a JID part has between 1 and 1023 octets.
 fn check_length(text: &str, part: JidPart) -> Result<(), JidError> {
     match text.len() {
         0 => Err(part.fault(JidFault::Empty)),

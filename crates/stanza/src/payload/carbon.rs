@@ -7,18 +7,18 @@ use rookery_xml::Element;
 /// A client's request to enable or disable carbons (§4, §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Switch {
-    /// `<enable/>`.
+    /// `<enable/>`: start sending carbon copies to this client.
     Enable,
-    /// `<disable/>`.
+    /// `<disable/>`: stop sending carbon copies to this client.
     Disable,
 }
 
 /// Whether the copied message was sent or received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Direction {
-    /// Another client of the account sent it (§8).
+    /// Another client of the account sent the message (§8).
     Sent,
-    /// Another client of the account received it (§7).
+    /// Another client of the account received the message (§7).
     Received,
 }
 
@@ -27,7 +27,7 @@ pub enum Direction {
 pub struct Carbon {
     /// Whether the message was sent or received.
     pub direction: Direction,
-    /// The message.
+    /// The message that is copied.
     pub message: Forwarded,
 }
 
@@ -35,12 +35,12 @@ pub struct Carbon {
 #[derive(Debug, thiserror::Error)]
 pub enum CarbonError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a carbons <sent/> or <received/> element")]
     OtherElement,
-    /// It has no `<forwarded/>` child.
-    #[error("the forwarded element is missing")]
+    /// The carbon has no `<forwarded/>` child.
+    #[error("the carbon has no <forwarded/> child")]
     NothingForwarded,
-    /// Its `<forwarded/>` child is invalid.
+    /// The `<forwarded/>` child of the carbon is invalid.
     #[error(transparent)]
     Forwarded(#[from] ForwardedError),
 }
@@ -49,7 +49,7 @@ pub enum CarbonError {
 pub const PRIVATE: &str = "private";
 
 impl Switch {
-    /// The name of the element.
+    /// The element name: `enable` or `disable`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Enable => "enable",
@@ -57,12 +57,12 @@ impl Switch {
         }
     }
 
-    /// The element.
+    /// Builds the `<enable/>` or `<disable/>` element.
     pub fn to_element(self) -> Element {
         Element::new(self.as_str(), ns::CARBONS)
     }
 
-    /// Parses an element. Returns `None` for any other element.
+    /// Parses `<enable/>` or `<disable/>`. Returns `None` for any other element.
     pub fn parse(element: &Element) -> Option<Self> {
         [Self::Enable, Self::Disable]
             .into_iter()
@@ -71,7 +71,7 @@ impl Switch {
 }
 
 impl Direction {
-    /// The name of the element.
+    /// The element name: `sent` or `received`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Sent => "sent",
@@ -81,7 +81,7 @@ impl Direction {
 }
 
 impl Carbon {
-    /// A copy of a message.
+    /// Creates a carbon copy of a message.
     pub fn new(direction: Direction, message: &Stanza) -> Self {
         Self {
             direction,

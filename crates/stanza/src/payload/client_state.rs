@@ -14,7 +14,7 @@ pub enum ClientState {
 }
 
 impl ClientState {
-    /// The name of its element.
+    /// The element name: `active` or `inactive`.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -22,17 +22,17 @@ impl ClientState {
         }
     }
 
-    /// The stream feature that announces it (§4.1).
+    /// The stream feature that advertises client state indication (§4.1).
     pub fn feature() -> Element {
         Element::new("csi", ns::CLIENT_STATE)
     }
 
-    /// Builds the element (§4.2), which is not a stanza and gets no reply.
+    /// Builds `<active/>` or `<inactive/>` (§4.2), which is not a stanza and gets no reply.
     pub fn to_element(self) -> Element {
         Element::new(self.as_str(), ns::CLIENT_STATE)
     }
 
-    /// Parses an element. Returns `None` for any other element.
+    /// Parses `<active/>` or `<inactive/>`. Returns `None` for any other element.
     pub fn parse(element: &Element) -> Option<Self> {
         [Self::Active, Self::Inactive]
             .into_iter()

@@ -13,7 +13,7 @@ use crate::{Condition, StanzaError};
 pub struct Command {
     /// The node that identifies the command.
     pub node: Box<str>,
-    /// The session that it belongs to; the first request of a session has none.
+    /// The id of the command session; `None` in the first request of a session.
     pub session: Option<Box<str>>,
     /// Whether the requester cancels the command.
     pub is_canceled: bool,
@@ -35,17 +35,17 @@ pub enum CommandStatus {
 /// Why a command request is invalid (§3.4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// It names no command.
+    /// The request has no `node`, so it names no command.
     #[error("the command has no node")]
     NoNode,
-    /// The action is unknown.
-    #[error("the action is unknown")]
+    /// The request's `action` attribute is unknown.
+    #[error("the command's action is unknown")]
     MalformedAction,
-    /// There is no stage to go back to.
-    #[error("there is no earlier stage")]
+    /// The request asks for the previous stage, but commands here have at most one form.
+    #[error("the command has no earlier stage to go back to")]
     BadAction,
-    /// The id of the session is empty.
-    #[error("the id of the session is empty")]
+    /// The request's `sessionid` attribute is empty.
+    #[error("the command's session id is empty")]
     BadSession,
     /// The submitted form is invalid.
     #[error("the form is incomplete or has an invalid value")]
@@ -53,7 +53,7 @@ pub enum CommandError {
 }
 
 impl Command {
-    /// The name of the element.
+    /// The name of the `<command/>` element.
     pub const NAME: &'static str = "command";
 
     /// Parses a `<command/>`.
@@ -109,7 +109,7 @@ impl Command {
 }
 
 impl CommandStatus {
-    /// The name on the wire.
+    /// The status as written in the `status` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Executing => "executing",

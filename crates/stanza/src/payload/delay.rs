@@ -8,14 +8,14 @@ use rookery_xml::Element;
 pub struct Delay {
     /// The entity that delayed the stanza.
     pub from: Option<Jid>,
-    /// When it was first sent, in unix milliseconds.
+    /// When the stanza was originally sent, in unix milliseconds.
     pub stamp: i64,
     /// Human-readable reason for the delay.
     pub reason: Option<Box<str>>,
 }
 
 impl Delay {
-    /// The name of the element.
+    /// The name of the `<delay/>` element.
     pub const NAME: &'static str = "delay";
 
     /// Creates a delay by `from` for a stanza that was sent at `stamp`, in unix milliseconds.

@@ -5,7 +5,7 @@ use crate::{ParseError, Stanza, ns};
 use bytes::Bytes;
 use rookery_xml::Element;
 
-/// A stanza inside another one.
+/// A stanza that is forwarded inside another stanza (XEP-0297).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forwarded {
     /// When the forwarding entity received the stanza.
@@ -19,21 +19,21 @@ pub struct Forwarded {
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardedError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a <forwarded/> element")]
     OtherElement,
-    /// It does not hold exactly one stanza.
+    /// The `<forwarded/>` element does not hold exactly one stanza.
     #[error("expected exactly one forwarded stanza")]
     NotOneStanza,
-    /// Its child is not a valid `jabber:client` stanza.
+    /// The child of `<forwarded/>` is not a valid `jabber:client` stanza.
     #[error(transparent)]
     Stanza(#[from] ParseError),
 }
 
 impl Forwarded {
-    /// The name of the element.
+    /// The name of the `<forwarded/>` element.
     pub const NAME: &'static str = "forwarded";
 
-    /// A stanza to forward.
+    /// Wraps a stanza for forwarding.
     pub fn new(stanza: &Stanza) -> Self {
         let mut written = Vec::with_capacity(stanza.size());
         stanza.write(&mut written);

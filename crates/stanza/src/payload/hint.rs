@@ -25,7 +25,7 @@ impl Hint {
         Self::Store,
     ];
 
-    /// The name of its element.
+    /// The name of the hint's element.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::NoPermanentStore => "no-permanent-store",
@@ -43,7 +43,7 @@ impl Hint {
         Self::ALL.into_iter().find(|hint| hint.as_str() == name)
     }
 
-    /// The element.
+    /// Builds the hint's element.
     pub fn to_element(self) -> Element {
         Element::new(self.as_str(), ns::HINTS)
     }

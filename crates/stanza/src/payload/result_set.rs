@@ -12,21 +12,21 @@ const NAME: &str = "set";
 pub struct SetRequest {
     /// Maximum number of items; 0 requests only the count (§2.7).
     pub max: Option<u32>,
-    /// The position of the page.
+    /// Where in the result set the requested page lies.
     pub place: PagePosition,
 }
 
 /// The position of a page in a result set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PagePosition {
-    /// At the beginning (§2.1).
+    /// The first page of the result set (§2.1).
     #[default]
     First,
     /// Directly after the item with this id (§2.2).
     After(Box<str>),
     /// Directly before the item with this id (§2.3).
     Before(Box<str>),
-    /// At the end (§2.5).
+    /// The last page of the result set (§2.5).
     Last,
     /// Starting at this index (§2.6).
     Index(u32),
@@ -56,16 +56,16 @@ pub struct Ends {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SetError {
     /// A value is not a non-negative number.
-    #[error("{0} is not a number")]
+    #[error("{0} in the result set element is not a number")]
     NotANumber(&'static str),
-    /// An element occurs twice.
-    #[error("{0} is given twice")]
+    /// A child of `<set/>` occurs twice.
+    #[error("<{0}/> is given twice in the result set element")]
     Repeated(&'static str),
-    /// More than one of `after`, `before` and `index`, which is undefined.
+    /// The request has more than one of `after`, `before` and `index`, which XEP-0059 leaves undefined.
     #[error("only one of after, before and index is allowed")]
     SeveralPlaces,
     /// Only one of `<first/>` and `<last/>` is present.
-    #[error("first and last must both be present")]
+    #[error("in a result set, <first/> and <last/> must both be present")]
     OneEnd,
 }
 

@@ -25,10 +25,10 @@ pub struct Retracted {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RetractionError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a <retract/> or <retracted/> element")]
     OtherElement,
-    /// It has no `id`.
-    #[error("id is missing")]
+    /// The retraction element has no `id`.
+    #[error("the retraction has no id")]
     NoId,
     /// `by` is not a valid JID.
     #[error("the attribute 'by' is not a valid JID")]
@@ -39,7 +39,7 @@ pub enum RetractionError {
 }
 
 impl Retract {
-    /// The name of the element.
+    /// The name of the `<retract/>` element.
     pub const NAME: &'static str = "retract";
 
     /// The `<retract/>` element.
@@ -59,7 +59,7 @@ impl Retract {
 }
 
 impl Retracted {
-    /// The name of the element.
+    /// The name of the `<retracted/>` element.
     pub const NAME: &'static str = "retracted";
 
     /// The `<retracted/>` element.

@@ -4,15 +4,15 @@ use crate::Stanza;
 
 const MUC_USER: &str = "http://jabber.org/protocol/muc#user";
 
-/// The presence is about its recipient.
+/// Status code for self-presence: the presence is about the occupant who receives it.
 pub const SELF: &str = "110";
 
-/// The occupant changes its nickname.
+/// Status code for an occupant who is changing nickname.
 pub const NEW_NICKNAME: &str = "303";
 
 /// Whether a presence has this status code.
 pub fn has(presence: &Stanza, code: &str) -> bool {
-    // Most presence of a large room is about others, and is not worth parsing.
+    // Search the raw bytes for the code first: most presence in a large room lacks it and is not worth parsing.
     let mut windows = presence.payload().windows(code.len().max(1));
     if !presence.has("x", MUC_USER) || !windows.any(|it| it == code.as_bytes()) {
         return false;

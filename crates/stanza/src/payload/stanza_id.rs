@@ -8,9 +8,9 @@ use rookery_xml::Element;
 /// The id that an account or a room has assigned to a stanza (§2.1).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct StanzaId {
-    /// The id, unique among those of `by`.
+    /// The stanza id, unique among those that `by` has assigned.
     pub id: Box<str>,
-    /// The entity that assigned the id.
+    /// The account or room that assigned the id.
     pub by: Jid,
 }
 
@@ -19,25 +19,25 @@ pub struct StanzaId {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct OriginId(pub Box<str>);
 
-/// Why an id element violates §3.
+/// Why a `<stanza-id/>` or `<origin-id/>` element is invalid (XEP-0359 §3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StanzaIdError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a <stanza-id/> or <origin-id/> element")]
     OtherElement,
-    /// It has no `id`.
-    #[error("id is missing")]
+    /// The element has no `id` attribute.
+    #[error("the <stanza-id/> or <origin-id/> element has no id")]
     NoId,
     /// `by` is missing or not a valid JID.
     #[error("the attribute 'by' is missing or not a valid JID")]
     BadBy,
-    /// It has children or text.
-    #[error("the element must be empty")]
+    /// The element has children or text.
+    #[error("a <stanza-id/> or <origin-id/> element must be empty")]
     NotEmpty,
 }
 
 impl StanzaId {
-    /// The name of the element.
+    /// The name of the `<stanza-id/>` element.
     pub const NAME: &'static str = "stanza-id";
 
     /// The `<stanza-id/>` element.
@@ -47,10 +47,10 @@ impl StanzaId {
             .with_attribute("by", self.by.as_str().to_owned())
     }
 
-    /// Adds the element to a stanza: the id of its row in the log of the account `by`.
+    /// Adds a `<stanza-id/>` to a message, with the id under which the account `by` stores it in its message log.
     pub fn add(stanza: &mut Stanza, row: RowId, by: &BareJid) {
         stanza.add_written(ns::STANZA_ID, Self::NAME, |out| {
-            // Neither a row id nor an account's address needs escaping (RFC 7622 §3.3.1), and writing to a `Vec`
+            // Neither the id nor an account's address needs escaping (RFC 7622 §3.3.1), and writing to a `Vec`
             // cannot fail.
             let by = by.as_str();
             drop(write!(
@@ -71,7 +71,7 @@ impl StanzaId {
         stanza.payload().get(id)
     }
 
-    /// Parses the row id in the room's `<stanza-id/>`, if it has the format of [`add`](Self::add).
+    /// Parses the message log id in the room's `<stanza-id/>`, if it has the format of [`add`](Self::add).
     pub fn row_of_room(stanza: &Stanza) -> Option<RowId> {
         let rest =
             Self::of_room(stanza)?.strip_prefix(b"<stanza-id xmlns='urn:xmpp:sid:0' id='")?;
@@ -106,7 +106,7 @@ impl StanzaId {
 }
 
 impl OriginId {
-    /// The name of the element.
+    /// The name of the `<origin-id/>` element.
     pub const NAME: &'static str = "origin-id";
 
     /// The `<origin-id/>` element.
@@ -123,7 +123,7 @@ impl OriginId {
     }
 }
 
-/// The id of an empty element of this name.
+/// Returns the `id` attribute, after checking that the element has this name and is empty.
 fn id(element: &Element, name: &str) -> Result<Box<str>, StanzaIdError> {
     if !element.is(name, ns::STANZA_ID) {
         return Err(StanzaIdError::OtherElement);

@@ -25,12 +25,12 @@ use std::sync::Arc;
 /// Types of message (RFC 6121 §5.2.2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum MessageType {
-    /// Outside a conversation; also what a missing or unknown type means.
+    /// A message outside a conversation. A missing or unknown type also means this.
     #[default]
     Normal,
-    /// In a one-to-one conversation.
+    /// A message in a one-to-one conversation.
     Chat,
-    /// In a room.
+    /// A message in a multi-user chat room.
     Groupchat,
     /// A notice to which no reply is expected.
     Headline,
@@ -41,10 +41,10 @@ pub enum MessageType {
 /// Types of presence (RFC 6121 §4.7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Default)]
 pub enum PresenceType {
-    /// Available: no type on the wire.
+    /// The sender is available; written without a `type` attribute.
     #[default]
     Available,
-    /// No longer available.
+    /// The sender is no longer available.
     Unavailable,
     /// Asks for a subscription.
     Subscribe,
@@ -87,11 +87,11 @@ pub enum Kind {
 /// One stanza. Routing moves and clones it often, so it is small and its clones share all strings and the payload.
 #[derive(Clone, Debug)]
 pub struct Stanza {
-    /// Kind and type.
+    /// Whether the stanza is a message, presence or IQ, and its `type`.
     pub kind: Kind,
-    /// The recipient.
+    /// The recipient's address.
     pub to: Option<Jid>,
-    /// The sender.
+    /// The sender's address.
     pub from: Option<Jid>,
     /// The `id` attribute, unescaped.
     pub id: Option<Arc<str>>,
@@ -103,7 +103,7 @@ pub struct Stanza {
 }
 
 impl MessageType {
-    /// The name on the wire.
+    /// The message type as written in the `type` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Normal => "normal",
@@ -114,7 +114,7 @@ impl MessageType {
         }
     }
 
-    /// The type of this name; an unknown one is `normal` (RFC 6121 §5.2.2).
+    /// Parses a message type; an unknown one is `normal` (RFC 6121 §5.2.2).
     fn from_name(name: &str) -> Self {
         match name {
             "chat" => Self::Chat,
@@ -127,7 +127,7 @@ impl MessageType {
 }
 
 impl PresenceType {
-    /// The name on the wire; `available` has none, the attribute is left out.
+    /// The presence type as written in the `type` attribute; `None` for available presence, which has none.
     pub fn as_str(self) -> Option<&'static str> {
         match self {
             Self::Available => None,
@@ -156,7 +156,7 @@ impl PresenceType {
 }
 
 impl IqType {
-    /// The name on the wire.
+    /// The IQ type as written in the `type` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -183,7 +183,7 @@ impl IqType {
 }
 
 impl Kind {
-    /// All kinds. The node protocol sends the index in this list, so only append to it.
+    /// All stanza kinds. Cluster nodes send each other the index in this list, so only append to it.
     pub const ALL: [Self; 17] = [
         Self::Message(MessageType::Normal),
         Self::Message(MessageType::Chat),
@@ -238,7 +238,7 @@ impl Kind {
         matches!(self, Self::Iq(iq_type) if iq_type.is_request())
     }
 
-    /// Whether it is an error or the result of a request.
+    /// Whether the stanza is a response: an error or an IQ result.
     pub fn is_answer(self) -> bool {
         self.is_error() || self == Self::Iq(IqType::Result)
     }
@@ -313,13 +313,13 @@ impl Stanza {
         self
     }
 
-    /// Appends a child.
+    /// Appends a child element to the payload.
     pub fn with_payload(mut self, child: Element) -> Self {
         self.add(&child);
         self
     }
 
-    /// Appends several children.
+    /// Appends several child elements to the payload.
     pub fn with_payloads(mut self, children: &[Element]) -> Self {
         for child in children {
             self.add(child);
@@ -333,7 +333,7 @@ impl Stanza {
         self.content.attributes()
     }
 
-    /// The bytes between the tags: as received, or as written for children that were added.
+    /// The raw XML between the stanza's start and end tags, including any children that the server has added.
     pub fn payload(&self) -> &Bytes {
         self.content.payload()
     }

@@ -56,12 +56,12 @@ impl PayloadName {
         }
     }
 
-    /// The namespace; that of an unprefixed child without a declaration is `jabber:client`.
+    /// The child's namespace; `jabber:client` for an unprefixed child without a declaration.
     pub fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// The local name.
+    /// The child's local name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -79,7 +79,7 @@ impl PayloadName {
         })
     }
 
-    /// The bytes of the child in the payload.
+    /// The byte range of the child in the payload.
     pub fn range(&self) -> Range<usize> {
         self.start as usize..self.end as usize
     }

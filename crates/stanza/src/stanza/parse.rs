@@ -70,7 +70,7 @@ impl Stanza {
         }
         let written = Element::parse(&frame, namespaces, limits)?.to_bytes(ns::CLIENT);
         if written.len() > limits.max_stanza_bytes {
-            // Each use of a prefix of the header has become a declaration.
+            // The stanza has outgrown the limit, because each use of a stream header prefix now has a declaration.
             return Err(XmlError::TooLarge.into());
         }
         // Only declarations were added; the rest has already passed the stream's limits.
@@ -135,7 +135,7 @@ impl<'a> Attributes<'a> {
                 None => all.others.push(attribute.range.clone()),
             }
         }
-        // The default namespace is that of the stream; declarations of prefixes may be used inside.
+        // Keep the prefix declarations, which the payload may use. The default namespace is the stream's.
         let prefixes = top
             .declarations
             .iter()

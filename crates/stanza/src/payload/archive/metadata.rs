@@ -22,9 +22,9 @@ pub struct Extent {
 /// The id and time of an archived message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Its id.
+    /// The archive id of the message.
     pub id: Box<str>,
-    /// When it was received, in unix milliseconds.
+    /// When the message was received, in unix milliseconds.
     pub timestamp: i64,
 }
 
@@ -32,13 +32,13 @@ pub struct Mark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MetadataError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a MAM <metadata/> element")]
     OtherElement,
     /// Only one of `<start/>` and `<end/>` is present.
-    #[error("start and end must both be present")]
+    #[error("in archive metadata, <start/> and <end/> must both be present")]
     OneEnd,
     /// `<start/>` or `<end/>` lacks a valid id or timestamp.
-    #[error("{0} needs an id and a timestamp")]
+    #[error("<{0}/> in archive metadata needs an id and a timestamp")]
     BadEnd(&'static str),
 }
 

@@ -6,7 +6,7 @@ use rookery_xml::Element;
 /// Which of an account's conversations are archived (§2.1).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preferences {
-    /// The policy for addresses in neither list.
+    /// The archiving policy for addresses that are in neither `always` nor `never`.
     pub default: Policy,
     /// Addresses whose messages are always archived.
     pub always: Vec<Jid>,
@@ -14,7 +14,7 @@ pub struct Preferences {
     pub never: Vec<Jid>,
 }
 
-/// The archiving policy for addresses in neither list (§2.1.1).
+/// Which messages are archived if their address is on neither the `always` nor the `never` list (XEP-0441 §2.1.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Policy {
     /// Archive all messages.
@@ -29,13 +29,13 @@ pub enum Policy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PreferencesError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a MAM <prefs/> element")]
     OtherElement,
     /// `default` is missing or unknown.
     #[error("default must be always, never or roster")]
     BadDefault,
-    /// A list occurs twice.
-    #[error("{0} is given twice")]
+    /// The `<always/>` or `<never/>` list occurs twice.
+    #[error("the <{0}/> list is given twice in the archive preferences")]
     Repeated(&'static str),
     /// A list entry is not a valid JID.
     #[error("an entry of {0} is not a valid JID")]
@@ -43,7 +43,7 @@ pub enum PreferencesError {
 }
 
 impl Policy {
-    /// The name on the wire.
+    /// The policy as written in the `default` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Always => "always",

@@ -36,9 +36,9 @@ pub struct Query {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QueryError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a MAM <query/> element")]
     OtherElement,
-    /// The form is not a submitted form of this protocol (§4.1).
+    /// The query's data form is not a submitted form of the type `urn:xmpp:mam:2` (§4.1).
     #[error("the form is not of type urn:xmpp:mam:2")]
     OtherForm,
     /// The form has an unknown field (§4.1.5).
@@ -70,7 +70,7 @@ const IDS: &str = "ids";
 const INCLUDE_GROUPCHAT: &str = "include-groupchat";
 
 impl Query {
-    /// The name of the element.
+    /// The name of the `<query/>` element.
     pub const NAME: &'static str = "query";
 
     /// Parses a `<query/>` element.

@@ -12,7 +12,7 @@ pub struct QueryResult {
     pub query_id: Option<Box<str>>,
     /// The id of the message in the archive.
     pub id: Box<str>,
-    /// The message, and when it was received.
+    /// The archived message, and when it was received.
     pub message: Forwarded,
 }
 
@@ -23,7 +23,7 @@ pub struct Finish {
     pub complete: bool,
     /// The results may still change in order or content (§4.3.2).
     pub unstable: bool,
-    /// The page that was sent.
+    /// The first and last id of the page that was sent, and the total count.
     pub page: SetResult,
 }
 
@@ -31,15 +31,15 @@ pub struct Finish {
 #[derive(Debug, thiserror::Error)]
 pub enum ResultError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a MAM <result/> element")]
     OtherElement,
-    /// It has no `id`.
-    #[error("id is missing")]
+    /// The `<result/>` element has no `id`.
+    #[error("the MAM <result/> element has no id")]
     NoId,
-    /// It has no `<forwarded/>` child.
-    #[error("the forwarded element is missing")]
+    /// The `<result/>` element has no `<forwarded/>` child.
+    #[error("the MAM <result/> element has no <forwarded/> child")]
     NothingForwarded,
-    /// Its `<forwarded/>` child is invalid.
+    /// The `<forwarded/>` child of the result is invalid.
     #[error(transparent)]
     Forwarded(#[from] ForwardedError),
 }
@@ -48,21 +48,21 @@ pub enum ResultError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FinishError {
     /// The element has the wrong name or namespace.
-    #[error("unexpected element")]
+    #[error("expected a MAM <fin/> element")]
     OtherElement,
-    /// It has no `<set/>` child.
-    #[error("the set is missing")]
+    /// The `<fin/>` element has no `<set/>` child.
+    #[error("the MAM <fin/> element has no <set/> child")]
     NoSet,
     /// `complete` or `stable` is neither true nor false.
-    #[error("{0} is not a boolean")]
+    #[error("the attribute '{0}' of <fin/> is not a boolean")]
     NotABoolean(&'static str),
-    /// Its `<set/>` child is invalid.
+    /// The `<set/>` child of `<fin/>` is invalid.
     #[error(transparent)]
     Set(#[from] SetError),
 }
 
 impl QueryResult {
-    /// The name of the element.
+    /// The name of the `<result/>` element.
     pub const NAME: &'static str = "result";
 
     /// Wraps the result in a message. The caller sets the addresses.
@@ -106,7 +106,7 @@ impl QueryResult {
 }
 
 impl Finish {
-    /// The name of the element.
+    /// The name of the `<fin/>` element.
     pub const NAME: &'static str = "fin";
 
     /// The `<fin/>` element.

@@ -40,26 +40,26 @@ pub enum FieldType {
     Boolean,
     /// Text to show, not to fill in.
     Fixed,
-    /// Not shown, and submitted unchanged.
+    /// A field that is not shown to the user, and is submitted unchanged.
     Hidden,
     /// Any number of addresses.
     JidMulti,
     /// One address.
     JidSingle,
-    /// Any number of the options.
+    /// Any number of the field's listed options.
     ListMulti,
-    /// One of the options.
+    /// One of the field's listed options.
     ListSingle,
     /// Lines of text.
     TextMulti,
-    /// A line that is not shown when typed.
+    /// A line of text that is masked when typed, such as a password.
     TextPrivate,
-    /// A line of text; also what a missing or unknown type means.
+    /// A single line of text. A missing or unknown field type also means this.
     #[default]
     TextSingle,
 }
 
-/// A form (XEP-0004 §3).
+/// A data form (XEP-0004 §3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Form {
     /// The type of the form.
@@ -75,17 +75,17 @@ pub struct Form {
 /// A field of a form (XEP-0004 §3.2).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Field {
-    /// Its name in the form; only `fixed` fields may lack one.
+    /// The field's name in the form; only `fixed` fields may lack one.
     pub var: Option<Cow<'static, str>>,
-    /// The type of its data; `None` if omitted, as is usual in submitted forms.
+    /// The type of the field's data; `None` if omitted, as is usual in submitted forms.
     pub field_type: Option<FieldType>,
-    /// Human-readable name.
+    /// The field's human-readable name.
     pub label: Option<Cow<'static, str>>,
-    /// Human-readable description.
+    /// The field's human-readable description.
     pub description: Option<Cow<'static, str>>,
-    /// Whether it must be filled in.
+    /// Whether the field must be filled in.
     pub required: bool,
-    /// Its values.
+    /// The field's values.
     pub values: Vec<Cow<'static, str>>,
     /// The options of a list field.
     pub options: Vec<FieldOption>,
@@ -94,14 +94,14 @@ pub struct Field {
 /// An option of a list field (XEP-0004 §3.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldOption {
-    /// Human-readable name.
+    /// The option's human-readable name.
     pub label: Option<Cow<'static, str>>,
-    /// The value to send.
+    /// The value that is submitted if the option is chosen.
     pub value: Cow<'static, str>,
 }
 
 impl FormType {
-    /// The name on the wire.
+    /// The form type as written in the `type` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Form => "form",
@@ -119,7 +119,7 @@ impl FormType {
 }
 
 impl FieldType {
-    /// All types.
+    /// All field types.
     const ALL: [Self; 10] = [
         Self::Boolean,
         Self::Fixed,
@@ -133,7 +133,7 @@ impl FieldType {
         Self::TextSingle,
     ];
 
-    /// The name on the wire.
+    /// The field type as written in the `type` attribute.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Boolean => "boolean",
@@ -149,7 +149,7 @@ impl FieldType {
         }
     }
 
-    /// The type of this name; an unknown one is `text-single` (XEP-0004 §3.3).
+    /// Parses a field type; an unknown one is `text-single` (XEP-0004 §3.3).
     fn from_name(name: &str) -> Self {
         let known = Self::ALL
             .into_iter()
@@ -177,7 +177,7 @@ impl Form {
         Self::new(form_type).with_field(kind)
     }
 
-    /// Sets the title.
+    /// Sets the form's title.
     pub fn with_title(mut self, title: impl Into<Cow<'static, str>>) -> Self {
         self.title = Some(title.into());
         self
@@ -216,7 +216,7 @@ impl Form {
         self.field(var)?.value()
     }
 
-    /// The `<x/>` element.
+    /// Builds the form's `<x/>` element.
     pub fn to_element(&self) -> Element {
         let mut form =
             Element::new("x", ns::DATA_FORMS).with_attribute("type", self.form_type.as_str());
@@ -238,7 +238,8 @@ impl Form {
     /// # Errors
     /// The form has no known type (XEP-0004 §3.1) or is in the wrong namespace, or there are several.
     pub fn child_of(parent: &Element) -> Result<Option<Self>, MalformedForm> {
-        // Other protocols have an `<x/>` too (XEP-0066), but none with a type or fields.
+        // Other protocols have an `<x/>` too (XEP-0066), but none with a type or fields. One that has either is a form
+        // in the wrong namespace.
         let is_form = |child: &&Element| {
             let has_fields = || child.children().any(|it| it.name() == "field");
             child.is("x", ns::DATA_FORMS)
@@ -297,7 +298,7 @@ impl Field {
         }
     }
 
-    /// Sets the type.
+    /// Sets the field's type.
     pub fn with_type(mut self, field_type: FieldType) -> Self {
         self.field_type = Some(field_type);
         self
@@ -309,13 +310,13 @@ impl Field {
         self
     }
 
-    /// Adds a value.
+    /// Adds a value to the field.
     pub fn with_value(mut self, value: impl Into<Cow<'static, str>>) -> Self {
         self.values.push(value.into());
         self
     }
 
-    /// Adds several values.
+    /// Adds several values to the field.
     pub fn with_values<Value: Into<Cow<'static, str>>>(
         mut self,
         values: impl IntoIterator<Item = Value>,
@@ -324,7 +325,7 @@ impl Field {
         self
     }
 
-    /// Adds an option.
+    /// Adds an option to a list field.
     pub fn with_option(
         mut self,
         label: impl Into<Cow<'static, str>>,
@@ -343,7 +344,7 @@ impl Field {
         self
     }
 
-    /// The first value.
+    /// The field's first value.
     pub fn value(&self) -> Option<&str> {
         self.values.first().map(|value| &**value)
     }
@@ -417,7 +418,7 @@ impl FieldOption {
     }
 }
 
-/// The children of this name.
+/// The children of `parent` that have this name in the data forms namespace.
 fn named<'a>(parent: &'a Element, name: &'static str) -> impl Iterator<Item = &'a Element> {
     parent
         .children()
