@@ -18,19 +18,19 @@ pub(crate) fn has_controls_in_xml(text: &str) -> Option<bool> {
     if has_controls && text.bytes().any(|b| b < b' ' && !is_space(b)) {
         return None;
     }
-    // U+FFFE and U+FFFF are the only others that a `str` can hold, and both begin with 0xEF.
+    // U+FFFE and U+FFFF are the only other illegal characters that a `str` can hold. In UTF-8 both begin with 0xEF.
     if highest >= 0xEF && text.contains(['\u{FFFE}', '\u{FFFF}']) {
         return None;
     }
     Some(has_controls)
 }
 
-/// Char (production 2).
+/// Whether XML allows the character (XML 1.0, production 2: Char).
 pub(crate) fn is_xml_char(c: char) -> bool {
     matches!(c, '\t' | '\n' | '\r' | '\u{20}'..='\u{FFFD}' | '\u{10000}'..)
 }
 
-/// S (production 3).
+/// Whether the byte is XML white space (XML 1.0, production 3: S).
 pub(crate) fn is_space(b: u8) -> bool {
     matches!(b, b' ' | b'\t' | b'\r' | b'\n')
 }

@@ -53,17 +53,17 @@ impl Element {
         }
     }
 
-    /// The local name.
+    /// The element's local name.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The namespace; empty for none.
+    /// The element's namespace; empty for none.
     pub fn namespace(&self) -> &str {
         &self.namespace
     }
 
-    /// Whether it has this local name and namespace.
+    /// Whether the element has this local name and namespace.
     pub fn is(&self, name: &str, namespace: &str) -> bool {
         self.name == name && self.namespace == namespace
     }
@@ -195,7 +195,7 @@ impl Element {
         texts.fold(Cow::Borrowed(first), |all, text| all + text)
     }
 
-    /// Whether it has text of its own other than white space.
+    /// Whether the element has text of its own other than white space.
     pub fn has_text(&self) -> bool {
         self.nodes
             .iter()

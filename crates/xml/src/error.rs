@@ -12,10 +12,10 @@ pub enum XmlError {
     #[error("restricted XML: {0}")]
     Restricted(&'static str),
     /// Bytes that are not UTF-8 (RFC 6120 §11.6).
-    #[error("not UTF-8")]
+    #[error("the XML is not UTF-8")]
     NotUtf8,
     /// The peer declared or used another encoding than UTF-8 (RFC 6120 §11.6).
-    #[error("an encoding other than UTF-8")]
+    #[error("the stream uses an encoding other than UTF-8")]
     UnsupportedEncoding,
     /// A prefix that no declaration in scope binds.
     #[error("unbound namespace prefix")]
@@ -24,25 +24,25 @@ pub enum XmlError {
     #[error("bad namespace: {0}")]
     BadNamespace(&'static str),
     /// The stream header is an empty-element tag, which would end the stream at once.
-    #[error("an empty element in place of a stream header")]
+    #[error("the stream header is an empty element instead of a start tag")]
     EmptyStream,
     /// Text other than white space between the first-level elements of a stream.
-    #[error("text between stanzas")]
+    #[error("text between stanzas is not allowed")]
     TextBetweenStanzas,
-    /// More bytes than [`Limits::max_stanza_bytes`](crate::Limits::max_stanza_bytes).
-    #[error("too large")]
+    /// A stanza or stream header has more bytes than [`Limits::max_stanza_bytes`](crate::Limits::max_stanza_bytes).
+    #[error("the stanza is too large")]
     TooLarge,
-    /// Deeper than [`Limits::max_depth`](crate::Limits::max_depth).
-    #[error("nested too deep")]
+    /// Elements are nested deeper than [`Limits::max_depth`](crate::Limits::max_depth).
+    #[error("XML elements are nested too deep")]
     TooDeep,
-    /// More than [`Limits::max_attributes`](crate::Limits::max_attributes).
-    #[error("too many attributes")]
+    /// An element has more attributes than [`Limits::max_attributes`](crate::Limits::max_attributes).
+    #[error("an XML element has too many attributes")]
     TooManyAttributes,
-    /// More than [`Limits::max_namespaces`](crate::Limits::max_namespaces).
+    /// More namespaces are in scope than [`Limits::max_namespaces`](crate::Limits::max_namespaces).
     #[error("too many namespaces in scope")]
     TooManyNamespaces,
-    /// Longer than [`Limits::max_name_bytes`](crate::Limits::max_name_bytes).
-    #[error("name too long")]
+    /// A name or namespace is longer than [`Limits::max_name_bytes`](crate::Limits::max_name_bytes).
+    #[error("XML name too long")]
     NameTooLong,
 }
 

@@ -23,7 +23,7 @@ pub fn escape_attribute(value: &str, out: &mut Vec<u8>) {
     escape(value, out, *b"&<>'\t\n\r");
 }
 
-/// Copies `text` in runs that are as long as possible, and escapes the `special` bytes.
+/// Appends `text` with the `special` bytes escaped. The bytes between them are copied in bulk.
 fn escape<const N: usize>(text: &str, out: &mut Vec<u8>, special: [u8; N]) {
     let mut rest = text.as_bytes();
     // Most text needs no escaping. No early exit, so that the compiler can vectorise the check.
@@ -87,7 +87,7 @@ fn resolve_reference(name: &str) -> Result<char, XmlError> {
     let (digits, radix) = number
         .strip_prefix('x')
         .map_or((number, 10), |hex| (hex, 16));
-    // `from_str_radix` would accept a sign.
+    // Check the digits first, because `from_str_radix` would accept a sign.
     Some(digits)
         .filter(|digits| digits.chars().all(|c| c.is_digit(radix)))
         .and_then(|digits| u32::from_str_radix(digits, radix).ok())
@@ -123,7 +123,7 @@ pub(crate) fn attribute_value(raw: &str) -> Result<Cow<'_, str>, XmlError> {
     Ok(Cow::Owned(value))
 }
 
-/// Literal characters of an attribute value; a line end counts as one character (§2.11).
+/// Appends the literal part of an attribute value, turning each tab or line end into one space (XML 1.0 §2.11).
 fn push_literal(raw: &str, value: &mut String) -> Result<(), XmlError> {
     let mut after_return = false;
     for c in raw.chars() {

@@ -12,24 +12,24 @@ use crate::tag::{Attributes, RawAttribute, Tag};
 /// The well-formed start tag of a stream's root element. The caller validates it against RFC 6120 §4.7 and §4.8.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Prefix of the root's name; empty for none.
+    /// Prefix of the stream element's name; empty for none.
     pub prefix: String,
-    /// Local name of the root.
+    /// Local name of the stream element.
     pub name: String,
-    /// Namespace of the root; empty for none.
+    /// Namespace of the stream element; empty for none.
     pub namespace: String,
-    /// Attributes, without namespace declarations.
+    /// The stream element's attributes, without namespace declarations.
     pub attributes: Vec<HeaderAttribute>,
     /// The namespace declarations, which apply to every stanza of the stream.
     pub namespaces: StreamNamespaces,
 }
 
-/// An attribute of the root.
+/// An attribute of the stream header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeaderAttribute {
-    /// Namespace; empty for none.
+    /// The attribute's namespace; empty for none.
     pub namespace: String,
-    /// Local name.
+    /// The attribute's local name.
     pub name: String,
     /// The value, with references resolved and white space normalised.
     pub value: String,

@@ -25,7 +25,7 @@ pub(crate) fn split_qname(name: &str) -> Option<(&str, &str)> {
     (is_ncname(prefix) && is_ncname(local)).then_some((prefix, local))
 }
 
-/// Whether a byte can begin a name; every byte of a longer UTF-8 sequence passes here.
+/// Whether a byte may begin an XML name. All non-ASCII bytes pass, and are checked later as whole characters.
 pub(crate) fn may_begin_name(b: u8) -> bool {
     is_ascii_name_start(b) || b == b':' || b >= 0x80
 }
@@ -69,9 +69,9 @@ fn is_in(ranges: &[u16], c: char) -> bool {
     before % 2 == 1 || ranges.get(before) == Some(&c)
 }
 
-// Both tables are those of Appendix B of the fourth edition, without ASCII.
+// The two tables of character ranges below come from Appendix B of XML 1.0 (fourth edition), without ASCII.
 
-/// Letter: BaseChar and Ideographic (productions 84 to 86).
+/// Ranges of the letters that may begin a name: BaseChar and Ideographic (productions 84 to 86).
 const LETTERS: [u16; 404] = [
     0x00C0, 0x00D6, 0x00D8, 0x00F6, 0x00F8, 0x0131, 0x0134, 0x013E, 0x0141, 0x0148, 0x014A, 0x017E,
     0x0180, 0x01C3, 0x01CD, 0x01F0, 0x01F4, 0x01F5, 0x01FA, 0x0217, 0x0250, 0x02A8, 0x02BB, 0x02C1,
@@ -109,7 +109,7 @@ const LETTERS: [u16; 404] = [
     0x30A1, 0x30FA, 0x3105, 0x312C, 0x4E00, 0x9FA5, 0xAC00, 0xD7A3,
 ];
 
-/// CombiningChar, Digit and Extender (productions 87 to 89).
+/// Ranges of the characters that may only continue a name: CombiningChar, Digit and Extender (productions 87 to 89).
 const OTHERS: [u16; 216] = [
     0x00B7, 0x00B7, 0x02D0, 0x02D1, 0x0300, 0x0345, 0x0360, 0x0361, 0x0387, 0x0387, 0x0483, 0x0486,
     0x0591, 0x05A1, 0x05A3, 0x05B9, 0x05BB, 0x05BD, 0x05BF, 0x05BF, 0x05C1, 0x05C2, 0x05C4, 0x05C4,

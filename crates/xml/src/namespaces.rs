@@ -31,10 +31,10 @@ pub(crate) struct Scope<'a> {
     pub(crate) inherits_default: bool,
 }
 
-/// One declaration in scope.
+/// One namespace declaration that is in scope.
 #[derive(Debug)]
 struct Binding<'a> {
-    /// Empty for the default namespace.
+    /// The declared prefix; empty for the default namespace.
     prefix: &'a str,
     namespace: Cow<'a, str>,
     /// Depth of the declaring element; 1 is the stanza itself.
@@ -44,7 +44,7 @@ struct Binding<'a> {
 // === impl StreamNamespaces ===
 
 impl StreamNamespaces {
-    /// Only a default namespace, as on a stream whose header binds no other prefix.
+    /// Creates the namespaces of a stream whose header declares only a default namespace.
     pub fn with_default(namespace: &str) -> Self {
         Self {
             default: namespace.into(),

@@ -14,7 +14,7 @@ use crate::tag::Tag;
 impl Element {
     /// Parses exactly one element.
     ///
-    /// If names are unlimited, the XML was accepted before, possibly by an earlier version. Names that are now
+    /// An unlimited `max_name_bytes` marks XML that was accepted before, possibly by an earlier version. Names now
     /// illegal are then replaced with [`mend_names`].
     ///
     /// # Errors

@@ -21,7 +21,7 @@ pub(crate) struct Reader<'a> {
     text: &'a str,
     pieces: Tokenizer<&'a [u8]>,
     limits: Limits,
-    /// There are tabs or line ends in the text.
+    /// Whether the input contains tabs or line ends.
     has_controls: bool,
     /// Number of open elements.
     depth: usize,
@@ -37,7 +37,7 @@ pub(crate) struct Reader<'a> {
     pub(crate) scope: Scope<'a>,
 }
 
-/// One piece of an element.
+/// One token of XML: a tag, text, or the end of the input.
 #[derive(Debug)]
 pub(crate) enum Token<'a> {
     /// A start tag; it is in the [`Tag`] that [`Reader::advance`] was given.
@@ -91,7 +91,7 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Elements open after the last token.
+    /// The number of elements that are open after the last token.
     pub(crate) fn depth(&self) -> usize {
         self.depth
     }
@@ -126,7 +126,7 @@ impl<'a> Reader<'a> {
                 self.start_tag(&found, tag)
             }
             Event::End(_) => {
-                // Nothing but space may stand between the name and the bracket.
+                // White space between the name and the `>` of an end tag is legal, but unusual.
                 self.is_unusual |= piece.bytes().nth_back(1).is_some_and(|b| b <= b' ');
                 Ok(self.close())
             }
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// STag (production 40) or EmptyElemTag (production 44).
+    /// Checks a start tag or an empty-element tag (XML 1.0, productions 40 and 44), and stores it in `tag`.
     #[inline]
     fn start_tag(
         &mut self,
@@ -191,7 +191,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// CharData (production 14).
+/// Checks character data, which must not contain `]]>` (XML 1.0, production 14).
 fn text(piece: &str) -> Result<Token<'_>, XmlError> {
     let bytes = piece.as_bytes();
     if memchr(b'>', bytes).is_some() && memmem::find(bytes, b"]]>").is_some() {

@@ -19,22 +19,22 @@ pub enum Frame {
     /// The XML declaration, if there is one, and the start tag of the stream. It occurs once, unless the peer opens
     /// a stream inside the stream.
     Header {
-        /// Length in bytes.
+        /// Length of the stream header in bytes.
         len: usize,
     },
-    /// One first-level element.
+    /// A stanza or other first-level element of the stream.
     Stanza {
-        /// Length in bytes.
+        /// Length of the element in bytes.
         len: usize,
     },
     /// White space between first-level elements, or before the header; there may be more to come.
     Whitespace {
-        /// Length in bytes.
+        /// Length of the white space in bytes.
         len: usize,
     },
     /// The end tag of the stream.
     End {
-        /// Length in bytes.
+        /// Length of the end tag in bytes.
         len: usize,
     },
 }
@@ -51,7 +51,7 @@ pub struct Scanner {
     open: SmallVec<[Span; 4]>,
     /// Where the tag that is being read begins.
     tag_start: usize,
-    /// Name of the root as the header wrote it, to compare with its end tag.
+    /// The stream element's name as the header wrote it, to compare with the end tag.
     root: SmallVec<[u8; 24]>,
 }
 
@@ -62,7 +62,7 @@ struct Span {
     end: usize,
 }
 
-/// The phase of the stream.
+/// Whether the stream is before its header, open, or past its end tag.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Header,
@@ -83,7 +83,7 @@ enum State {
     Quoted(u8),
     /// In an end tag.
     EndTag,
-    /// After `<!`, and after `<!-`.
+    /// After `<!`. The next state is after `<!-`.
     Bang,
     Dash,
     /// The remaining expected bytes of `<![CDATA[` or of `<?xml `.
@@ -119,7 +119,7 @@ impl Scanner {
         self.open = SmallVec::new();
     }
 
-    /// The current limits.
+    /// The XML limits that the scanner currently enforces.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
@@ -222,7 +222,7 @@ impl Scanner {
         self.position += 1;
         match (next, self.phase) {
             (b'<', _) => self.begin_markup(),
-            // Between the XML declaration and the header.
+            // White space is allowed between the XML declaration and the stream header.
             _ if is_space(next) => {}
             (0x00 | 0xFE | 0xFF, Phase::Header) => return Err(XmlError::UnsupportedEncoding),
             // A byte order mark counts as a zero-width no-break space (RFC 6120 §11.6), and so as text.
@@ -336,7 +336,7 @@ impl Scanner {
             return Ok(Some(Frame::Header { len }));
         }
         if !is_empty {
-            // Report a second header now. Its element never ends, so it would block all that follows.
+            // Report a second stream header now. As an element it would never end, and would block all later input.
             if self.open.is_empty() && name.of(window) == self.root.as_slice() {
                 return Ok(Some(Frame::Header { len }));
             }

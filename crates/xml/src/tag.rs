@@ -14,13 +14,13 @@ use crate::names::split_qname;
 use crate::namespaces::Scope;
 use crate::top::{Declaration, TopAttribute};
 
-/// Up to this many attributes are compared pair by pair, more are sorted first.
+/// Up to this many attributes are checked for duplicates pair by pair; more are sorted first.
 const MAX_PAIRWISE_NAMES: usize = 16;
 
 /// A start tag that has been checked, with its names resolved.
 #[derive(Debug, Default)]
 pub(crate) struct Tag<'a> {
-    /// Empty if the name has no prefix.
+    /// The prefix of the element's name; empty if it has none.
     pub(crate) prefix: &'a str,
     pub(crate) name: &'a str,
     pub(crate) namespace: Cow<'a, str>,
@@ -38,7 +38,7 @@ pub(crate) struct Attributes<'a> {
     end: usize,
     /// There may be tabs or line ends in `rest`.
     has_controls: bool,
-    /// Something was not written as ` key='value'`, or has needless references.
+    /// Whether an attribute was not written in the usual form ` key='value'`, or has needless references.
     is_unusual: bool,
 }
 
@@ -48,7 +48,7 @@ pub(crate) struct RawAttribute<'a> {
     pub(crate) key: &'a str,
     /// The value, with references resolved and white space normalised.
     pub(crate) value: Cow<'a, str>,
-    /// From the key to the closing quote, in bytes of the whole stanza.
+    /// Byte range of the attribute in the stanza, from its name to the closing quote.
     pub(crate) range: Range<usize>,
 }
 

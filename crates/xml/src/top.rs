@@ -23,7 +23,7 @@ pub struct Top<'a> {
     pub attributes: SmallVec<[TopAttribute<'a>; 5]>,
     /// Namespace declarations on the element itself.
     pub declarations: SmallVec<[Declaration<'a>; 2]>,
-    /// From the end of the start tag to the beginning of the end tag.
+    /// Byte range of the element's content, between its start tag and its end tag.
     pub content: Range<usize>,
     /// The child elements, in order.
     pub children: SmallVec<[Child<'a>; 4]>,
@@ -42,14 +42,14 @@ pub struct Top<'a> {
     pub is_unusual: bool,
 }
 
-/// An attribute of the element.
+/// An attribute whose prefix has been resolved to a namespace.
 #[derive(Clone, Debug)]
 pub struct TopAttribute<'a> {
-    /// Namespace; empty for none.
+    /// The attribute's namespace; empty for none.
     pub namespace: Cow<'a, str>,
-    /// Prefix; empty for none.
+    /// The attribute's prefix; empty for none.
     pub prefix: &'a str,
-    /// Local name.
+    /// The attribute's local name.
     pub name: &'a str,
     /// The value, with references resolved and white space normalised.
     pub value: Cow<'a, str>,
@@ -57,10 +57,10 @@ pub struct TopAttribute<'a> {
     pub range: Range<usize>,
 }
 
-/// A namespace declaration of the element.
+/// A namespace declaration in a start tag.
 #[derive(Clone, Debug)]
 pub struct Declaration<'a> {
-    /// Empty for the default namespace.
+    /// The declared prefix; empty for the default namespace.
     pub prefix: &'a str,
     /// The bound namespace; empty if the default namespace is undeclared.
     pub namespace: Cow<'a, str>,
@@ -68,12 +68,12 @@ pub struct Declaration<'a> {
     pub range: Range<usize>,
 }
 
-/// A child element.
+/// The name and byte range of a first-level child of a stanza.
 #[derive(Clone, Debug)]
 pub struct Child<'a> {
-    /// Namespace; empty for none.
+    /// The child's namespace; empty for none.
     pub namespace: Cow<'a, str>,
-    /// Local name.
+    /// The child's local name.
     pub name: &'a str,
     /// Byte range of the whole element.
     pub range: Range<usize>,
