@@ -46,17 +46,18 @@ pub struct Accounts {
 /// Records at service domains that refer to accounts, such as the affiliation lists of rooms.
 #[derive(Clone, Debug, Default)]
 pub struct AccountLists {
-    /// The domains, prepared.
+    /// The normalised service domains to search for such records.
     pub domains: Vec<String>,
-    /// The kinds of records, which are found by [`removal::about`].
+    /// The record kinds to search. Records that refer to an account are indexed under [`removal::about`].
     pub kinds: Vec<&'static str>,
 }
 
 /// An account to create.
 pub struct NewAccount {
-    /// Its JID, not yet prepared.
+    /// The JID of the new account, not yet normalised.
     pub jid: String,
-    /// Its password, or SCRAM keys exported from another server (RFC 5803 §2), separated by spaces for several hashes.
+    /// The account's password, or SCRAM keys exported from another server (RFC 5803 §2). Keys for several hashes are
+    /// separated by spaces.
     pub password: String,
 }
 
@@ -69,19 +70,19 @@ pub enum AccountError {
     /// The JID is a bare domain.
     #[error("invalid account JID: it has no part before an @")]
     NoLocalpart,
-    /// The host is not served.
+    /// The JID's domain is not one of this server's hosts.
     #[error("the host {0} is not served here; add it to the configuration")]
     UnknownHost(String),
     /// The password cannot be used.
     #[error(transparent)]
     Password(#[from] PasswordError),
-    /// The text looks like SCRAM keys but is malformed.
+    /// The imported password looks like SCRAM keys but is malformed.
     #[error(transparent)]
     Keys(#[from] InvalidScramKeys),
-    /// There is an account by that name.
+    /// An account with this JID already exists.
     #[error("the account exists already")]
     Exists,
-    /// There is no account by that name.
+    /// No account with this JID exists.
     #[error("there is no such account")]
     NoSuchAccount,
     /// The store failed.
@@ -102,7 +103,8 @@ impl Accounts {
     /// contact.
     pub const APPROVED: &'static str = "approved_contact";
 
-    /// The record that goes with a pre-approval of `contact` in the roster.
+    /// Builds the write that indexes a subscription pre-approval of `contact`, so that it is found if `contact` is
+    /// removed.
     pub fn approval(contact: &BareJid) -> DataWrite {
         DataWrite::Put {
             kind: Self::APPROVED,
@@ -112,8 +114,10 @@ impl Accounts {
         }
     }
 
-    /// The accounts of `hosts`, which are prepared domains. New passwords are hashed with `config`'s
-    /// iterations by `hashing`, which an [`Authenticator`](crate::Authenticator) lends.
+    /// Creates a manager for the accounts of `hosts`, which are normalised domains.
+    ///
+    /// New passwords are hashed with `config`'s iterations on `hashing`, the pool that is shared with the
+    /// [`Authenticator`](crate::Authenticator).
     pub fn new(
         config: &crate::Config,
         hosts: impl IntoIterator<Item = String>,
@@ -133,7 +137,7 @@ impl Accounts {
         }
     }
 
-    /// Sets the lists from which a removed account must be deleted.
+    /// Sets the lists, such as room affiliations, from which a removed account must be deleted.
     #[must_use]
     pub fn with_lists(self, lists: AccountLists) -> Self {
         Self { lists, ..self }
@@ -210,7 +214,8 @@ impl Accounts {
         existing(existed).map(|()| account)
     }
 
-    /// Builds the stanzas that notify contacts on components and remote servers of a removal. They get no records.
+    /// Builds the stanzas that notify an account's contacts on components and remote servers of its removal. Only
+    /// local contacts get removal records in the store.
     pub async fn farewells(&self, account: &BareJid) -> Result<Vec<Stanza>, AccountError> {
         let state = self.store.load_account(account, &[]).await?;
         let items = state.iter().flat_map(|state| &state.roster.items);
@@ -260,7 +265,7 @@ impl Accounts {
             .store
             .find_data(host, Self::APPROVED, terms, MAX_APPROVALS);
         let found = found.await?.into_iter();
-        // Terms match by prefix, so compare the full name.
+        // The store matches search terms by prefix, so compare the full account name.
         let approving = found.filter(|(_, datum)| datum.name == account.as_str());
         Ok(approving.map(|(contact, _)| contact).collect())
     }
@@ -284,12 +289,12 @@ impl Accounts {
         Ok(())
     }
 
-    /// Whether there is such an account.
+    /// Whether an account with this JID exists.
     pub async fn exists(&self, jid: &str) -> Result<bool, AccountError> {
         Ok(self.store.account_exists(&BareJid::parse(jid)?).await?)
     }
 
-    /// Up to `limit` accounts of `host` in the order of their localparts, those after `after`.
+    /// Lists up to `limit` accounts of `host`, ordered by localpart and starting after `after`.
     pub async fn list(
         &self,
         host: &str,
@@ -299,8 +304,7 @@ impl Accounts {
         Ok(self.store.list_accounts(host, after, limit).await?)
     }
 
-    /// Checks an address for an account of a host that is served, by the rules for new ones (RFC 7622
-    /// §3.3, RFC 6120 §8.3.3.8).
+    /// Parses the JID of a new account (RFC 7622 §3.3, RFC 6120 §8.3.3.8), and checks that its host is served.
     pub fn address(&self, jid: &str) -> Result<BareJid, AccountError> {
         let (local, host) = jid.split_once('@').ok_or(AccountError::NoLocalpart)?;
         // Check the raw localpart first: JID parsing may map disallowed characters to allowed ones.
@@ -355,7 +359,7 @@ impl Accounts {
         settled
     }
 
-    /// Hashes passwords in parallel, in order.
+    /// Hashes passwords in parallel. Returns the results in input order.
     async fn hash_all<A: Send + 'static>(
         &self,
         passwords: Vec<(A, Zeroizing<String>)>,

@@ -5,7 +5,7 @@ use stringprep::tables;
 
 use crate::saslprep::is_bidi_ordered;
 
-/// The most characters of trace information (RFC 4505 §2).
+/// Maximum length of the trace information in a SASL ANONYMOUS message, in characters (RFC 4505 §2).
 const MAX_TRACE: usize = 255;
 
 /// Checks the trace information, which is then dropped: it is not authenticated, and a privacy concern
@@ -22,7 +22,7 @@ pub(crate) fn check_trace(message: &[u8]) -> Result<(), SaslCondition> {
 
 /// Generates a unique localpart: a random UUID (XEP-0175 §"Recommendations").
 pub(crate) fn localpart(random: [u8; 16]) -> String {
-    // Version 4 and variant 10, where a UUID has them.
+    // Set the UUID's version bits to 4 (random) and its variant bits to binary 10.
     const FIXED: u128 = 0x0000_0000_0000_f000_c000_0000_0000_0000;
     const VALUE: u128 = 0x0000_0000_0000_4000_8000_0000_0000_0000;
     let uuid = u128::from_be_bytes(random) & !FIXED | VALUE;

@@ -28,7 +28,7 @@ use crate::upgrade;
 /// Hashes for verifying a PLAIN password. The first one for which the account has keys is used.
 const PLAIN_HASHES: [ScramHash; 3] = [ScramHash::Sha256, ScramHash::Sha512, ScramHash::Sha1];
 
-/// Logs clients in. Cheap to clone; all clones are the same authenticator.
+/// Authenticates clients with SASL. Clones are cheap and share state.
 #[derive(Clone)]
 pub struct Authenticator {
     pub(crate) inner: Arc<Inner>,
@@ -51,9 +51,9 @@ pub(crate) struct Inner {
 pub struct Services {
     /// The store of accounts and client records.
     pub store: Arc<dyn Store>,
-    /// The task scope whose blocking threads hash passwords.
+    /// The task scope whose runtime hashes passwords on its blocking threads.
     pub scope: TaskScope,
-    /// The clock.
+    /// Time source for token expiry and the failed-login limit.
     pub clock: Clock,
     /// The metrics registry.
     pub registry: Registry,
@@ -81,7 +81,7 @@ pub(crate) struct LoginFailure {
 // === impl Authenticator ===
 
 impl Authenticator {
-    /// An authenticator for these hosts, which are prepared domains.
+    /// Creates an authenticator for `hosts`, which are normalised domains with their settings.
     pub fn new(
         config: &Config,
         hosts: impl IntoIterator<Item = (String, HostConfig)>,
@@ -139,7 +139,8 @@ impl Authenticator {
         &self.inner.clients
     }
 
-    /// Returns the mechanisms and channel bindings that `host`, a prepared domain, offers with this protection.
+    /// Returns the SASL mechanisms and channel bindings that `host`, a normalised domain, offers on a stream with
+    /// these TLS capabilities.
     ///
     /// A login on the stream must begin with the same TLS details, because clients verify the offer (XEP-0474).
     pub fn offer(&self, host: &str, protection: Option<&Protection>) -> Offer {
@@ -151,7 +152,7 @@ impl Authenticator {
         )
     }
 
-    /// Begins a login to `host`, a prepared domain. If `tls` is `None`, no mechanism that needs TLS is offered.
+    /// Begins a login to `host`, a normalised domain. If `tls` is `None`, no mechanism that needs TLS is offered.
     pub fn begin(&self, host: &str, tls: Option<TlsFacts>, origin: Origin) -> Login {
         let protection = tls.as_ref().map(TlsFacts::protection);
         let offer = self.offer(host, protection.as_ref());
@@ -251,12 +252,12 @@ impl Authenticator {
             }
             Request::Abort => Ok(Outcome::Failure(SaslCondition::Aborted.into())),
             Request::Next(task) => begin_task(login, &task),
-            // `step` handles this request before calling here.
+            // `step` handles `TaskData` itself, so reaching this arm is a bug.
             Request::TaskData(_) => Err(LoginFailure::internal()),
         }
     }
 
-    /// Refuses an address that has failed too often.
+    /// Refuses the login if its IP address has had too many failed logins.
     fn admit(&self, login: &Login, mechanism: Mechanism) -> Result<(), LoginFailure> {
         let now = self.inner.clock.now();
         if !self.failures().is_blocked(login.origin().address, now) {
@@ -288,8 +289,8 @@ impl Authenticator {
         }
     }
 
-    /// The keys of an account, or a decoy's. The decoy is made in any case, so that both take the same
-    /// time.
+    /// Loads an account's SCRAM keys, or returns decoy keys if it has none. The decoy is always computed, so that
+    /// timing does not reveal whether the account exists.
     async fn look_up(
         &self,
         host: &str,
@@ -324,7 +325,7 @@ impl Authenticator {
         ))
     }
 
-    /// Turns an outcome into a reply, and counts it.
+    /// Converts the outcome of a SASL step into the reply for the client. Failures are counted in the metrics.
     fn settle(&self, mut login: Login, outcome: Result<Outcome, LoginFailure>) -> (Login, Reply) {
         let refusal = match outcome {
             Ok(Outcome::Challenge(challenge)) => return (login, Reply::Challenge(challenge)),
@@ -335,7 +336,7 @@ impl Authenticator {
                 return (login, Reply::Success(success));
             }
             Ok(Outcome::Failure(failure)) => LoginFailure::new(failure, LoginResult::AuthFailed),
-            // These outcomes are resolved before this call.
+            // The caller resolves lookups and password checks first, so reaching this arm is a bug.
             Ok(Outcome::Find(_) | Outcome::FindTokens(_) | Outcome::Verify(_)) => {
                 LoginFailure::internal()
             }
@@ -453,7 +454,7 @@ impl LoginFailure {
         Self::new(SaslCondition::TemporaryAuthFailure.into(), result)
     }
 
-    /// The password hashing queue is full (RFC 6120 §6.5.11).
+    /// Builds the temporary failure for a full password hashing queue (RFC 6120 §6.5.11).
     fn busy() -> Self {
         let failure = Failure {
             condition: SaslCondition::TemporaryAuthFailure,

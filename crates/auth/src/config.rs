@@ -6,9 +6,9 @@ use rookery_storage::ScramHash;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Seconds of a day.
+/// One day, in seconds.
 const DAY: u64 = 86_400;
-/// Seconds of ten years.
+/// Ten years, in seconds: the upper limit of the duration settings.
 const TEN_YEARS: u64 = 3650 * DAY;
 
 /// `[auth]`: password hashing and limits on failed logins.
@@ -100,13 +100,13 @@ pub enum ConfigError {
     /// Fewer iterations than RFC 7677 §4 allows, or more than clients can handle.
     #[error("auth.iterations must be from 4096 to 10000000")]
     Iterations,
-    /// A limit that would lock everybody out.
+    /// The named limit is 0, which would prevent all logins.
     #[error("auth.{0} must be at least 1")]
     Zero(&'static str),
     /// A duration that is out of range.
     #[error("auth.{0} must be from {1} to 315360000")]
     Seconds(&'static str, u64),
-    /// A token that would never be replaced by the next one.
+    /// The rotation age is not below the lifetime, so a token would expire before it is replaced.
     #[error("auth.fast.rotation_seconds must be less than auth.fast.lifetime_seconds")]
     Rotation,
 }
@@ -179,7 +179,7 @@ impl Config {
         Ok(())
     }
 
-    /// For how long a failed login counts.
+    /// How long a failed login counts against its IP address.
     pub(crate) fn window(&self) -> Duration {
         Duration::from_secs(self.window_seconds)
     }
@@ -211,7 +211,7 @@ impl Default for HostConfig {
 // === impl StrongestScram ===
 
 impl StrongestScram {
-    /// Whether the mechanism with this hash is not stronger.
+    /// Whether SCRAM with this hash may be offered: it is no stronger than the configured maximum.
     pub(crate) fn allows(self, hash: ScramHash) -> bool {
         match self {
             Self::Sha1 => hash == ScramHash::Sha1,

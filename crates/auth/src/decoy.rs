@@ -18,7 +18,7 @@ pub(crate) struct Decoys {
 // === impl Decoys ===
 
 impl Decoys {
-    /// Decoys with the iterations that new accounts get.
+    /// Creates a generator whose decoy keys have the same iteration count as new accounts.
     pub(crate) fn new(secret: [u8; 32], iterations: u32) -> Self {
         Self {
             secret: Zeroizing::new(secret),
@@ -26,8 +26,9 @@ impl Decoys {
         }
     }
 
-    /// Derives keys whose salt looks random without the secret. No known client key hashes to this `StoredKey`, and
-    /// the login would be refused anyway.
+    /// Derives the decoy SCRAM keys for a user name. Without the server secret, their salt looks random.
+    ///
+    /// No known client key hashes to this `StoredKey`, and the login would be refused anyway.
     pub(crate) fn keys(&self, hash: ScramHash, host: &str, claim: &Claim) -> ScramKeys {
         let label = match hash {
             ScramHash::Sha1 => "SHA-1",

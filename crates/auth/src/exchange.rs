@@ -30,7 +30,7 @@ use crate::scram::{Channel, ScramError, ServerFinal, ServerFirst};
 /// Host, offer and TLS details, shared by all exchanges of one stream.
 #[derive(Clone, Debug)]
 pub struct Context {
-    /// The host that the client logs in to, prepared.
+    /// The normalised domain that the client logs in to.
     pub host: String,
     /// The mechanisms that the stream offers.
     pub offer: Offer,
@@ -42,7 +42,7 @@ pub struct Context {
 #[derive(Clone, Copy)]
 pub struct Entropy(pub [u8; 24]);
 
-/// A running exchange.
+/// State machine of one SASL exchange in progress.
 #[derive(Debug)]
 pub struct Exchange {
     mechanism: Mechanism,
@@ -52,15 +52,15 @@ pub struct Exchange {
 
 #[derive(Debug)]
 enum State {
-    /// The client's first message is awaited: all mechanisms here begin with one (RFC 4422 §3).
+    /// Waiting for the client's first message. The client starts in all supported mechanisms (RFC 4422 §3).
     First,
-    /// The account's keys are awaited.
+    /// Waiting for the account's SCRAM keys from the store.
     Finding(Claim, Pending),
-    /// The client's tokens are awaited.
+    /// Waiting for the client's FAST tokens from the store.
     FindingTokens(Claim, hashed_token::Proof),
-    /// The comparison of the password is awaited.
+    /// Waiting for the result of the password check.
     Verifying(Claim),
-    /// The client's proof is awaited.
+    /// Waiting for the client's SCRAM proof.
     Proof(Claim, Option<ChannelBinding>, Box<ServerFinal>),
     /// The exchange has ended.
     Over,
@@ -77,7 +77,7 @@ enum Pending {
 /// Result of one step of an exchange.
 #[derive(Debug)]
 pub enum Outcome {
-    /// Send this challenge; the client's response is awaited.
+    /// Send this SASL challenge to the client and wait for its response.
     Challenge(Vec<u8>),
     /// Find the keys of an account, then call [`Exchange::found`].
     Find(KeyRequest),
@@ -112,15 +112,15 @@ pub struct KeyRequest {
 /// The requested keys, or decoys if the account does not exist.
 #[derive(Debug)]
 pub struct FoundKeys {
-    /// The keys.
+    /// The account's SCRAM keys, or decoy keys.
     pub keys: ScramKeys,
     /// The hash that the keys were derived with.
     pub hash: ScramHash,
-    /// Whether there is such an account.
+    /// Whether the account exists and has these keys. If not, they are decoys.
     pub known: bool,
 }
 
-/// A password and the keys that it has to yield.
+/// A PLAIN password and the stored SCRAM keys to verify it against.
 pub struct PasswordCheck {
     password: Zeroizing<String>,
     keys: ScramKeys,
@@ -131,13 +131,13 @@ pub struct PasswordCheck {
 /// The account and mechanism of a successful login.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Success {
-    /// The account.
+    /// The authenticated account.
     pub account: BareJid,
     /// Additional data with success (RFC 4422 §3.6).
     pub data: Option<Vec<u8>>,
-    /// The mechanism.
+    /// The SASL mechanism that the client used.
     pub mechanism: Mechanism,
-    /// The channel binding.
+    /// The channel binding type that the client used, if any.
     pub channel_binding: Option<ChannelBinding>,
     /// Client id, resource and token for a SASL2 client (XEP-0388).
     pub grants: LoginGrants,
@@ -146,7 +146,7 @@ pub struct Success {
 /// Why an exchange has failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// The condition (RFC 6120 §6.5).
+    /// The SASL error condition (RFC 6120 §6.5).
     pub condition: SaslCondition,
     /// Human-readable error text.
     pub text: Option<&'static str>,
@@ -155,8 +155,10 @@ pub struct Failure {
 // === impl Exchange ===
 
 impl Exchange {
-    /// An exchange by a mechanism that is offered. The client's initial response, if it sent one with its
-    /// request, goes to [`receive`](Self::receive); if it did not, call [`invite`](Self::invite).
+    /// Starts an exchange with an offered mechanism.
+    ///
+    /// Pass the client's initial response to [`receive`](Self::receive). If it sent none, call
+    /// [`invite`](Self::invite).
     pub fn new(mechanism: Mechanism, entropy: Entropy) -> Self {
         Self {
             mechanism,
@@ -165,15 +167,15 @@ impl Exchange {
         }
     }
 
-    /// The mechanism.
+    /// The SASL mechanism of this exchange.
     pub fn mechanism(&self) -> Mechanism {
         self.mechanism
     }
 
-    /// The request came without an initial response: an empty challenge asks for it (RFC 4422 §3).
+    /// Starts an exchange whose client sent no initial response, by asking for it with an empty challenge
+    /// (RFC 4422 §3).
     ///
-    /// For ANONYMOUS there is nothing to ask for: an absent message is an empty one (XEP-0175 §"Protocol
-    /// Flow").
+    /// ANONYMOUS needs no challenge: an absent message counts as an empty one (XEP-0175 §"Protocol Flow").
     pub fn invite(&mut self, context: &Context) -> Outcome {
         match self.mechanism {
             Mechanism::Anonymous => self.receive(context, &[]),
@@ -181,7 +183,7 @@ impl Exchange {
         }
     }
 
-    /// The client's next message: its initial response, or its response to a challenge.
+    /// Processes the client's next SASL message: its initial response, or its response to a challenge.
     pub fn receive(&mut self, context: &Context, message: &[u8]) -> Outcome {
         let outcome = match std::mem::replace(&mut self.state, State::Over) {
             State::First => self.first(context, message),
@@ -196,7 +198,7 @@ impl Exchange {
         outcome.unwrap_or_else(Outcome::Failure)
     }
 
-    /// The answer to [`Outcome::Find`].
+    /// Continues the exchange with the keys that [`Outcome::Find`] requested.
     pub fn found(&mut self, context: &Context, found: FoundKeys) -> Outcome {
         let State::Finding(claim, pending) = std::mem::replace(&mut self.state, State::Over) else {
             return Outcome::Failure(SaslCondition::MalformedRequest.into());
@@ -245,7 +247,7 @@ impl Exchange {
         (success.unwrap_or_else(Outcome::Failure), Some(slot))
     }
 
-    /// The answer to [`Outcome::Verify`].
+    /// Continues the exchange with the result of the password check that [`Outcome::Verify`] requested.
     pub fn verified(&mut self, right: bool) -> Outcome {
         match std::mem::replace(&mut self.state, State::Over) {
             State::Verifying(claim) => self.verdict(&claim, right),
@@ -253,7 +255,7 @@ impl Exchange {
         }
     }
 
-    /// The client's first message.
+    /// Handles the client's first SASL message, according to the mechanism.
     fn first(&mut self, context: &Context, message: &[u8]) -> Result<Outcome, Failure> {
         if let Some(binding) = self.mechanism.token_binding() {
             return self.first_of_token(context, binding, message);
@@ -286,7 +288,7 @@ impl Exchange {
         }
     }
 
-    /// `initiator-msg` (draft-schmaus-kitten-sasl-ht-09).
+    /// Handles the `initiator-msg` of a hashed-token login (draft-schmaus-kitten-sasl-ht-09).
     fn first_of_token(
         &mut self,
         context: &Context,
@@ -304,7 +306,7 @@ impl Exchange {
         Ok(Outcome::FindTokens(claim))
     }
 
-    /// `client-first-message` (RFC 5802 §5).
+    /// Handles SCRAM's `client-first-message` (RFC 5802 §5).
     fn first_of_scram(
         &mut self,
         context: &Context,
@@ -322,7 +324,7 @@ impl Exchange {
         Ok(self.find(claim, Some(hash), Pending::Scram(Box::new(scram))))
     }
 
-    /// `server-first-message` (RFC 5802 §5).
+    /// Builds SCRAM's `server-first-message` as a challenge (RFC 5802 §5).
     fn challenge(
         &mut self,
         context: &Context,
@@ -380,7 +382,7 @@ impl Exchange {
 // === impl Entropy ===
 
 impl Entropy {
-    /// Fresh bytes from the system's source of randomness.
+    /// Draws the bytes from the operating system's random number generator.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut bytes = [0; 24];
         getrandom::fill(&mut bytes)?;

@@ -1,4 +1,5 @@
-//! HT: the hashed token (draft-schmaus-kitten-sasl-ht-09), one message of the client and one of the server.
+//! The Hashed Token (HT) SASL mechanisms that FAST uses (draft-schmaus-kitten-sasl-ht-09). Client and server each
+//! send one message.
 
 use rookery_storage::ScramHash;
 use rookery_stream::SaslCondition;
@@ -14,19 +15,19 @@ const HASH: ScramHash = ScramHash::Sha256;
 
 /// The client's message: `authcid NUL initiator-hashed-token`.
 pub(crate) struct Message {
-    /// The identity whose token it is.
+    /// The user name of the token's owner.
     pub(crate) authcid: String,
     /// Proof that the client has the token.
     pub(crate) proof: Proof,
 }
 
-/// The client's proof, and the channel that it was made for.
+/// The client's proof that it has a token, with the channel binding data that the proof must cover.
 pub(crate) struct Proof {
     hashed: Vec<u8>,
     binding: Vec<u8>,
 }
 
-/// A token. It is as sensitive as a password.
+/// The value of a FAST token. It is as sensitive as a password.
 #[derive(Clone)]
 pub(crate) struct Secret(pub(crate) Zeroizing<String>);
 
@@ -58,13 +59,13 @@ impl Message {
 // === impl Proof ===
 
 impl Proof {
-    /// Whether the client has this token. It takes the same time whatever the answer is.
+    /// Whether the client's proof was made with this token. The comparison takes constant time.
     pub(crate) fn is_of(&self, token: &Secret) -> bool {
         let expected = token.hashed("Initiator", &self.binding);
         expected.ct_eq(&self.hashed).into()
     }
 
-    /// The server's message, which shows that it has the token as well.
+    /// Computes the server's reply, which proves to the client that the server has the token too.
     pub(crate) fn answer(&self, token: &Secret) -> Vec<u8> {
         token.hashed("Responder", &self.binding)
     }
@@ -73,7 +74,7 @@ impl Proof {
 // === impl Secret ===
 
 impl Secret {
-    /// `HMAC(token, role || cb-data)`.
+    /// Computes `HMAC(token, role || cb-data)`, the proof of the client or the server.
     fn hashed(&self, role: &str, binding: &[u8]) -> Vec<u8> {
         hash::hmac(
             HASH,

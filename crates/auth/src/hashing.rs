@@ -1,4 +1,4 @@
-//! Bounded pool that hashes passwords off the arbiter threads.
+//! Bounded pool that hashes passwords outside the threads that serve connections.
 
 use std::sync::Arc;
 
@@ -11,9 +11,9 @@ use tokio::sync::Semaphore;
 #[derive(Clone, Debug)]
 pub struct Hashing {
     runtime: Handle,
-    /// One permit per running job.
+    /// Semaphore that limits the running hashing jobs.
     hashers: Arc<Semaphore>,
-    /// One permit per running or queued job.
+    /// Semaphore that limits the running and queued hashing jobs together.
     places: Arc<Semaphore>,
     queue: Gauge,
 }
@@ -25,7 +25,7 @@ pub enum HashingError {
     #[error("the password hashing queue is full; try again later")]
     Busy,
     /// The runtime has stopped, or the job has panicked.
-    #[error("password hashing was interrupted")]
+    #[error("password hashing was interrupted: the server is stopping, or the hashing job panicked")]
     Ended,
 }
 

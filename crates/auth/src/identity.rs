@@ -5,7 +5,7 @@ use rookery_stream::SaslCondition;
 
 use crate::saslprep::{StringUse, saslprep};
 
-/// An authentication identity at one host, prepared.
+/// The user name that a client claims in SASL, with the account at the stream's host that it names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     name: Box<str>,
@@ -15,8 +15,10 @@ pub struct Claim {
 // === impl Claim ===
 
 impl Claim {
-    /// The claim to be the user `name` of `host`: a simple user name equal to the localpart (RFC 6120
-    /// §6.3.7), prepared by SASLprep as a query (RFC 5802 §5.1) and then as a localpart.
+    /// Creates the claim to be the user `name` of `host`.
+    ///
+    /// The name is the localpart (RFC 6120 §6.3.7). It is prepared by SASLprep as a query (RFC 5802 §5.1), and then as
+    /// a localpart.
     ///
     /// A name that is not a valid localpart is treated as an account that does not exist.
     pub fn user(name: &str, host: &str) -> Self {
@@ -37,7 +39,7 @@ impl Claim {
         }
     }
 
-    /// The account, unless the name cannot be one.
+    /// The claimed account, or `None` if the user name is not a valid localpart.
     pub fn account(&self) -> Option<&BareJid> {
         self.account.as_ref()
     }

@@ -52,9 +52,9 @@ pub(crate) struct StoredKeyInfo {
 pub(crate) struct UpgradeTasks {
     /// The result to send once all tasks are done.
     pub(crate) success: Success,
-    /// The current task.
+    /// The upgrade task in progress.
     pub(crate) now: Upgrade,
-    /// The remaining hashes, the next one last.
+    /// The hashes that remain to be upgraded, in reverse order.
     pub(crate) later: Vec<ScramHash>,
     /// Whether the client has started the current task.
     pub(crate) begun: bool,
@@ -62,18 +62,18 @@ pub(crate) struct UpgradeTasks {
 
 /// A SASL request from the client (RFC 6120 §6.4). Base64 is already decoded, and a lone `=` is an empty message.
 pub enum Request {
-    /// `<auth/>`. If an exchange runs, it is discarded (§6.4.2).
+    /// `<auth/>`, which starts a SASL exchange and discards any in progress (RFC 6120 §6.4.2).
     Start {
-        /// The value of `mechanism`.
+        /// The name of the SASL mechanism that the client chose.
         mechanism: String,
         /// The initial response, if there is one.
         initial: Option<Vec<u8>>,
         /// The SASL2 options (XEP-0388), or `None` for RFC 6120 authentication.
         wishes: Option<Box<Sasl2Options>>,
     },
-    /// `<response/>`.
+    /// `<response/>`, with the client's decoded response to a challenge.
     Response(Vec<u8>),
-    /// `<abort/>`.
+    /// `<abort/>`: the client cancels the exchange.
     Abort,
     /// `<next/>`, with the name of a task (XEP-0388 §"Continue").
     Next(String),
@@ -84,26 +84,26 @@ pub enum Request {
 /// A SASL reply to the client (RFC 6120 §6.4).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// `<challenge/>`, with this in base 64.
+    /// `<challenge/>`, with data that is yet to be base64-encoded.
     Challenge(Vec<u8>),
-    /// `<success/>`, with the data in base 64.
+    /// `<success/>`, with additional data that is yet to be base64-encoded.
     Success(Success),
-    /// `<continue/>` (XEP-0388 §"Continue").
+    /// `<continue/>`: the client must complete a task before the login succeeds (XEP-0388 §"Continue").
     Continue {
         /// Additional data with success of the mechanism.
         data: Option<Vec<u8>>,
-        /// The name of the task.
+        /// The name of the SASL2 task that the client must complete.
         task: &'static str,
     },
     /// `<task-data/>`, with this payload.
     TaskData(Element),
-    /// `<failure/>`.
+    /// `<failure/>`: the authentication attempt failed.
     Failure {
-        /// The condition (§6.5).
+        /// The SASL error condition (RFC 6120 §6.5).
         condition: SaslCondition,
         /// Human-readable error text.
         text: Option<&'static str>,
-        /// Whether the stream is to be closed after it, and no other attempt allowed (§6.4.5).
+        /// Whether to close the stream after the failure instead of allowing a retry (RFC 6120 §6.4.5).
         close: bool,
     },
 }
@@ -127,7 +127,7 @@ impl Login {
         &self.0.context.offer
     }
 
-    /// The host that is logged in to.
+    /// The host that the client is logging in to.
     pub fn host(&self) -> &str {
         &self.0.context.host
     }
@@ -183,7 +183,7 @@ impl Login {
         }
     }
 
-    /// Begins an exchange, or ends the one that runs.
+    /// Replaces the current SASL exchange. `None` ends it.
     pub(crate) fn set_exchange(&mut self, exchange: Option<Exchange>) {
         self.0.exchange = exchange;
     }
@@ -205,7 +205,7 @@ impl Login {
 
 impl std::fmt::Debug for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        // Messages may hold a password.
+        // Omit the SASL data, which may contain a password.
         match self {
             Self::Start { mechanism, .. } => write!(f, "Start({mechanism:?})"),
             Self::Response(_) => f.write_str("Response"),

@@ -24,16 +24,16 @@ pub enum Mechanism {
     ScramSha256,
     /// SCRAM-SHA-1 (RFC 5802).
     ScramSha1,
-    /// The password itself, inside TLS only (RFC 4616).
+    /// PLAIN: the client sends its password, which is allowed only over TLS (RFC 4616).
     Plain,
     /// Login without an account (RFC 4505).
     Anonymous,
-    /// A token, with the channel binding `tls-exporter`. Mechanisms that take a token are offered apart from the
-    /// others (XEP-0484 §"Server advertises support for FAST").
+    /// A FAST token, with the channel binding `tls-exporter`. Token mechanisms are listed separately from the others
+    /// (XEP-0484 §"Server advertises support for FAST").
     HtSha256Expr,
-    /// A token, with the channel binding `tls-server-end-point`.
+    /// A FAST token, with the channel binding `tls-server-end-point`.
     HtSha256Endp,
-    /// A token, without channel binding.
+    /// A FAST token, without channel binding.
     HtSha256None,
 }
 
@@ -43,7 +43,7 @@ pub(crate) type TokenBinding = Option<ChannelBinding>;
 // === impl Mechanism ===
 
 impl Mechanism {
-    /// All of them, strongest first.
+    /// All supported SASL mechanisms, in order of preference.
     pub const ALL: [Self; 12] = [
         Self::External,
         Self::ScramSha512Plus,
@@ -59,7 +59,7 @@ impl Mechanism {
         Self::HtSha256None,
     ];
 
-    /// Its registered name (RFC 4422 §3.1).
+    /// The mechanism's registered name (RFC 4422 §3.1).
     pub fn name(self) -> &'static str {
         match self {
             Self::External => "EXTERNAL",
@@ -77,7 +77,7 @@ impl Mechanism {
         }
     }
 
-    /// The mechanism of this name, which is upper case (RFC 4422 §3.1).
+    /// Looks up a mechanism by its registered, upper-case name (RFC 4422 §3.1).
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL
             .into_iter()
@@ -94,7 +94,7 @@ impl Mechanism {
         }
     }
 
-    /// Whether it takes a token, and which channel binding it uses.
+    /// The channel binding of a FAST token mechanism, or `None` for a mechanism that takes no token.
     pub(crate) fn token_binding(self) -> Option<TokenBinding> {
         match self {
             Self::HtSha256Expr => Some(Some(ChannelBinding::TlsExporter)),
@@ -109,7 +109,7 @@ impl Mechanism {
         self == Self::Plain || self.scram_hash().is_some()
     }
 
-    /// Whether it binds to the channel (RFC 5802 §4: the suffix `-PLUS`).
+    /// Whether this is a SCRAM mechanism with channel binding, whose name ends in `-PLUS` (RFC 5802 §4).
     pub fn is_plus(self) -> bool {
         matches!(
             self,

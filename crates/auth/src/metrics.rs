@@ -10,7 +10,7 @@ label! {
     pub enum Transport("transport") {
         /// TCP, where TLS may begin later.
         Tcp = "tcp",
-        /// TLS from the start.
+        /// Direct TLS (XEP-0368).
         Tls = "tls",
         /// WebSocket (RFC 7395).
         Websocket = "websocket",
@@ -69,7 +69,7 @@ label! {
     }
 }
 
-/// A mechanism as a label; `unknown` for one that the server does not know.
+/// A SASL mechanism as a metric label. An unsupported mechanism gets the value `unknown`.
 #[derive(Clone, Copy, Debug)]
 pub struct MechanismLabel(pub Option<Mechanism>);
 
@@ -83,16 +83,16 @@ pub struct Authenticated {
     otherwise: Counter,
 }
 
-/// The metrics of this crate.
+/// Metrics of logins and FAST tokens.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     /// Logins by transport, profile, mechanism and result.
     pub(crate) logins: CounterFamily4<Transport, Profile, MechanismLabel, LoginResult>,
     /// Token lifecycle events.
     pub(crate) tokens: CounterFamily<TokenEvent>,
-    /// Passwords that wait for a hasher.
+    /// Number of passwords queued for hashing.
     pub(crate) queue: Gauge,
-    /// Addresses with failed logins that are remembered.
+    /// Number of IP addresses that the failed-login limiter tracks.
     pub(crate) addresses: Gauge,
 }
 

@@ -17,15 +17,14 @@ pub struct TlsFacts {
     pub exporter: Option<[u8; 32]>,
     /// The channel binding `tls-server-end-point` (RFC 5929 §4).
     pub server_end_point: Option<Vec<u8>>,
-    /// The accounts named by the client's certificate (RFC 6120 §13.7.1.4), given that its chain was
-    /// verified.
+    /// The accounts named by the client's certificate (RFC 6120 §13.7.1.4). Empty unless its chain was verified.
     pub identities: Vec<BareJid>,
 }
 
 /// The TLS details that determine the offer: channel binding types, without their data, and identities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Protection {
-    /// The types of channel binding that the session has.
+    /// The channel binding types that the TLS session supports.
     pub channel_bindings: Vec<ChannelBinding>,
     /// The accounts named by the client's verified certificate.
     pub identities: Vec<BareJid>,
@@ -34,7 +33,7 @@ pub struct Protection {
 /// A type of channel binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChannelBinding {
-    /// Keying material of the session (RFC 9266).
+    /// `tls-exporter`: keying material exported from the TLS session (RFC 9266).
     TlsExporter,
     /// The hash of the server's certificate (RFC 5929 §4).
     TlsServerEndPoint,
@@ -52,10 +51,10 @@ pub struct Offer {
 // === impl ChannelBinding ===
 
 impl ChannelBinding {
-    /// All of them, strongest first.
+    /// All supported channel binding types, strongest first.
     pub const ALL: [Self; 2] = [Self::TlsExporter, Self::TlsServerEndPoint];
 
-    /// Its registered name (RFC 5056 §7).
+    /// The registered name of this channel binding type (RFC 5056 §7).
     pub fn name(self) -> &'static str {
         match self {
             Self::TlsExporter => "tls-exporter",
@@ -63,7 +62,7 @@ impl ChannelBinding {
         }
     }
 
-    /// The type of this name.
+    /// Looks up a channel binding type by its registered name.
     pub fn named(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|binding| binding.name() == name)
     }
@@ -85,7 +84,7 @@ impl TlsFacts {
         at_host(&self.identities, host)
     }
 
-    /// Extracts the details that determine the offer.
+    /// Extracts the TLS capabilities that determine which SASL mechanisms are offered.
     pub fn protection(&self) -> Protection {
         let available = |binding: &ChannelBinding| self.binding(*binding).is_some();
         Protection {
@@ -118,7 +117,7 @@ impl Offer {
                     && (!scram.is_plus() || !channel_bindings.is_empty())
             }
         };
-        // XEP-0484 §"Security Considerations": over a secure connection only.
+        // Token mechanisms are offered only over TLS (XEP-0484 §"Security Considerations").
         let takes_tokens = |mechanism: &Mechanism| {
             let binding = mechanism.token_binding();
             let bound = |binding: TokenBinding| {
@@ -182,7 +181,7 @@ impl Offer {
     }
 }
 
-/// The accounts at one host.
+/// Filters JIDs to the accounts of `host`.
 fn at_host<'a>(accounts: &'a [BareJid], host: &str) -> impl Iterator<Item = &'a BareJid> {
     accounts
         .iter()

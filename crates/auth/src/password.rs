@@ -10,30 +10,30 @@ use crate::scram::hash;
 /// Maximum length of a password, in bytes. RFC 4616 §2 requires at least 255; XEP-0438 advises a limit.
 const MAX_PASSWORD: usize = 1024;
 
-/// Bytes of a salt (XEP-0438 §"Storage").
+/// Length of a password salt, in bytes (XEP-0438 §"Storage").
 pub(crate) const SALT: usize = 16;
 
-/// One salt for each hash (XEP-0438 §"Storage"), random.
+/// Random password salts, one for each SCRAM hash (XEP-0438 §"Storage").
 #[derive(Clone, Copy)]
 pub struct Salts {
-    /// For SHA-1.
+    /// The salt of the SCRAM-SHA-1 keys.
     pub sha1: [u8; SALT],
-    /// For SHA-256.
+    /// The salt of the SCRAM-SHA-256 keys.
     pub sha256: [u8; SALT],
-    /// For SHA-512.
+    /// The salt of the SCRAM-SHA-512 keys.
     pub sha512: [u8; SALT],
 }
 
 /// Why a password cannot be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PasswordError {
-    /// There is nothing left of it after preparation.
+    /// The password is empty after SASLprep.
     #[error("the password is empty")]
     Empty,
-    /// It has more than 1024 bytes.
+    /// The password is longer than 1024 bytes.
     #[error("the password is longer than {MAX_PASSWORD} bytes")]
     TooLong,
-    /// SASLprep refuses it (RFC 4013).
+    /// SASLprep rejects the password (RFC 4013).
     #[error("the password cannot be used: {0}")]
     NotAllowed(#[from] SaslprepError),
 }
@@ -41,7 +41,7 @@ pub enum PasswordError {
 // === impl Salts ===
 
 impl Salts {
-    /// Fresh salts from the system's source of randomness.
+    /// Draws new salts from the operating system's random number generator.
     pub fn random() -> Result<Self, getrandom::Error> {
         let mut salts = Self {
             sha1: [0; SALT],
@@ -55,7 +55,8 @@ impl Salts {
     }
 }
 
-/// Derives a password's keys for all hashes. Takes several milliseconds, so do not call it on an arbiter.
+/// Derives a password's SCRAM keys for all hashes. Blocks for several milliseconds, so do not call it on a worker
+/// thread.
 pub fn derive(
     password: &str,
     iterations: u32,
@@ -70,7 +71,8 @@ pub fn derive(
     })
 }
 
-/// Checks a prepared password against stored keys. Takes about a millisecond, so do not call it on an arbiter.
+/// Checks a prepared password against stored SCRAM keys. Blocks for about a millisecond, so do not call it on a
+/// worker thread.
 pub fn verify(password: &str, hash: ScramHash, keys: &ScramKeys) -> bool {
     let found = scram_keys(hash, password, &keys.salt, keys.iterations);
     found.stored_key.ct_eq(&keys.stored_key).into()
@@ -92,13 +94,13 @@ pub(crate) fn prepare(
     }
 }
 
-/// `StoredKey` and `ServerKey` (RFC 5802 §3) of a prepared password.
+/// Derives SCRAM's `StoredKey` and `ServerKey` from a prepared password (RFC 5802 §3).
 fn scram_keys(hash: ScramHash, password: &str, salt: &[u8], iterations: u32) -> ScramKeys {
     let salted = hash::hi(hash, password.as_bytes(), salt, iterations);
     keys_of(hash, &salted, salt, iterations)
 }
 
-/// `StoredKey` and `ServerKey` of a `SaltedPassword`.
+/// Derives SCRAM's `StoredKey` and `ServerKey` from a `SaltedPassword`.
 pub(crate) fn keys_of(hash: ScramHash, salted: &[u8], salt: &[u8], iterations: u32) -> ScramKeys {
     let client_key = Zeroizing::new(hash::hmac(hash, salted, b"Client Key"));
     ScramKeys {

@@ -3,14 +3,14 @@
 use rookery_stream::SaslCondition;
 use zeroize::Zeroizing;
 
-/// The one message of the mechanism (RFC 4616 §2).
+/// The client's only message in SASL PLAIN (RFC 4616 §2).
 #[derive(Debug)]
 pub(crate) struct Message {
     /// The identity to act as, where one is given.
     pub(crate) authzid: Option<String>,
-    /// The identity whose password it is.
+    /// The user name of the password's owner.
     pub(crate) authcid: String,
-    /// The password.
+    /// The password as the client sent it.
     pub(crate) password: Password,
 }
 

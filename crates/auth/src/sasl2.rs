@@ -27,7 +27,7 @@ impl Authenticator {
         let (Some(mechanism), Some(wishes)) = (login.mechanism(), login.wishes().cloned()) else {
             return Err(malformed());
         };
-        // §"Client responsibilities".
+        // A token login must include a user agent id (XEP-0484 §"Client responsibilities").
         let Some(agent) = wishes.agent.as_deref() else {
             return Err(malformed());
         };
@@ -61,7 +61,7 @@ impl Authenticator {
         Ok(Outcome::Success(success))
     }
 
-    /// Completes a successful SASL2 login: starts any upgrade tasks, or else issues the grants.
+    /// Completes a successful SASL2 login: starts any upgrade tasks, or else grants the client id, resource and token.
     pub(crate) async fn conclude(
         &self,
         login: &mut Login,
@@ -131,7 +131,7 @@ impl Authenticator {
         self.ask_for_keys(login, tasks.success, tasks.later)
     }
 
-    /// Records an authenticated client and issues its grants.
+    /// Records an authenticated SASL2 client, and grants it a client id, a resource and any requested token.
     async fn admit_client(
         &self,
         login: &mut Login,

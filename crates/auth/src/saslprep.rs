@@ -8,32 +8,32 @@ use unicode_normalization::UnicodeNormalization as _;
 /// The use of a string, which decides whether code points unassigned in Unicode 3.2 are allowed (RFC 3454 §7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StringUse {
-    /// It is stored, or a hash of it: unassigned code points are prohibited.
+    /// The string or its hash will be stored, so unassigned code points are prohibited.
     Stored,
-    /// It is compared with what is stored: unassigned code points are allowed.
+    /// The string is only compared with a stored one, so unassigned code points are allowed.
     Query,
 }
 
-/// Why a text has no prepared form.
+/// Why SASLprep rejects a user name or password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaslprepError {
     /// A control character, or another that RFC 4013 §2.3 prohibits.
-    #[error("it has a character that is not allowed")]
+    #[error("the text contains a character that SASLprep (RFC 4013) does not allow")]
     Prohibited,
     /// Right-to-left and left-to-right text are mixed (RFC 4013 §2.4).
-    #[error("it mixes right-to-left and left-to-right text")]
+    #[error("the text mixes right-to-left and left-to-right characters")]
     Bidirectional,
     /// A code point that Unicode 3.2 does not know (RFC 4013 §2.5).
-    #[error("it has a character that is unassigned in Unicode 3.2")]
+    #[error("the text contains a character that is unassigned in Unicode 3.2")]
     Unassigned,
 }
 
-/// Prepares a text.
+/// Normalises a user name or password with SASLprep (RFC 4013).
 pub fn saslprep(text: &str, strings: StringUse) -> Result<Cow<'_, str>, SaslprepError> {
     if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
         return Ok(Cow::Borrowed(text));
     }
-    // §2.1 and §2.2.
+    // Map spaces and drop ignorable characters (RFC 4013 §2.1), then normalise to NFKC (§2.2).
     let to_space = |c| {
         if tables::non_ascii_space_character(c) {
             ' '
@@ -59,7 +59,7 @@ pub fn saslprep(text: &str, strings: StringUse) -> Result<Cow<'_, str>, Saslprep
     Ok(Cow::Owned(prepared))
 }
 
-/// RFC 4013 §2.3, in the order given there.
+/// Whether SASLprep prohibits the character. The tables are in the order of RFC 4013 §2.3.
 fn is_prohibited(c: char) -> bool {
     tables::non_ascii_space_character(c)
         || tables::ascii_control_character(c)
@@ -73,7 +73,7 @@ fn is_prohibited(c: char) -> bool {
         || tables::tagging_character(c)
 }
 
-/// The rule for text in both directions (RFC 3454 §6).
+/// Whether the text follows stringprep's rule for bidirectional text (RFC 3454 §6).
 pub(crate) fn is_bidi_ordered(text: &str) -> bool {
     !text.contains(tables::bidi_r_or_al)
         || (!text.contains(tables::bidi_l)

@@ -7,7 +7,7 @@ use rookery_storage::{Credentials, ScramHash, ScramKeys};
 use crate::mechanism::Mechanism;
 use crate::scram::hash;
 
-/// The text is malformed or names an unsupported hash.
+/// Imported SCRAM keys are malformed or name an unsupported hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid SCRAM keys: expected `SCRAM-SHA-1$iterations:salt$StoredKey:ServerKey`")]
 pub struct InvalidScramKeys;

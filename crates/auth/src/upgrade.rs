@@ -17,7 +17,7 @@ use crate::scram::hash;
 /// The hashes that have an upgrade task. SHA-1 has none, because it is the weakest.
 pub(crate) const HASHES: [ScramHash; 2] = [ScramHash::Sha512, ScramHash::Sha256];
 
-/// A task that a client has begun.
+/// An XEP-0480 upgrade task, in which the client derives new SCRAM keys for one hash.
 #[derive(Debug)]
 pub(crate) struct Upgrade {
     hash: ScramHash,
@@ -28,7 +28,7 @@ pub(crate) struct Upgrade {
 // === impl Upgrade ===
 
 impl Upgrade {
-    /// New keys for `hash`, with a salt that was never used.
+    /// Creates a task that derives new keys for `hash`. `salt` must never have been used before.
     pub(crate) fn new(hash: ScramHash, salt: [u8; SALT], iterations: u32) -> Self {
         Self {
             hash,
@@ -49,7 +49,7 @@ impl Upgrade {
             .with_text(STANDARD.encode(self.salt))
     }
 
-    /// The keys, from the client's `SaltedPassword`.
+    /// Derives the new SCRAM keys from the `SaltedPassword` in the client's task data.
     pub(crate) fn finish(&self, answer: Option<&Element>) -> Result<ScramKeys, SaslCondition> {
         let answer = answer
             .filter(|answer| answer.is("hash", ns::SCRAM_UPGRADE))

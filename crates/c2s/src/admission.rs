@@ -31,7 +31,7 @@ struct AdmissionState {
     connections: AtomicUsize,
     short_of_memory: AtomicBool,
     draining: AtomicBool,
-    // At most one entry for each connection.
+    // Connection counts by client network. Bounded: there is at most one entry per open connection.
     networks: Mutex<HashMap<Network, NetworkCounts>>,
     opened: Mutex<AddressLimiter>,
 }
@@ -49,7 +49,7 @@ pub(crate) struct ConnectionPermit {
     shared: Arc<AdmissionState>,
     // The network whose count includes this connection, if any.
     network: Option<Network>,
-    // Held until the client has authenticated.
+    // The connection's slot in the limit on concurrent logins, held until the client has authenticated.
     turn: Option<LoginPermit>,
 }
 

@@ -20,7 +20,7 @@ use crate::service::ClientService;
 /// Settings and services shared by all client connections of a node.
 #[derive(Debug)]
 pub(crate) struct ConnectionContext {
-    /// The arbiters, in the order of the indexes that `homes` uses.
+    /// The worker threads, in the order of the indexes that `homes` uses.
     pub(crate) arbiters: Vec<ArbiterHandle>,
     pub(crate) admission: Admission,
     pub(crate) login_limit: LoginLimit,
@@ -29,7 +29,7 @@ pub(crate) struct ConnectionContext {
     /// Signals that the node is draining.
     pub(crate) drain: DrainSignal,
     pub(crate) homes: Arc<dyn Homes>,
-    /// The node's lease. Clients are served only while it holds.
+    /// The node's cluster lease. Clients are served only while it is valid.
     pub(crate) lease: Lease,
     pub(crate) metrics: Metrics,
     /// Limits the CPU time of unauthenticated connections.
@@ -43,9 +43,9 @@ pub(crate) struct ConnectionContext {
     pub(crate) stream: Settings<rookery_stream::Config>,
     /// STARTTLS policy of the plain-text listener.
     pub(crate) policy: StartTls,
-    /// Makes TLS sessions after STARTTLS.
+    /// Creates TLS sessions after STARTTLS.
     pub(crate) starttls: Acceptor,
-    /// Makes TLS sessions for direct TLS.
+    /// Creates TLS sessions for direct TLS.
     pub(crate) direct: Acceptor,
 }
 

@@ -1,7 +1,7 @@
 //! Handshake scheduler: keeps new connections from starving authenticated ones of CPU time.
 //!
 //! A TLS handshake costs as much CPU time as a hundred messages, and a login storm brings many at once. On each
-//! arbiter, unauthenticated connections share an allowance. When it is used up, they wait in FIFO order until all
+//! worker thread, unauthenticated connections share an allowance. When it is used up, they wait in FIFO order until all
 //! ready connections have run and the sockets have been polled. So a stanza waits for at most one allowance of their
 //! work, however many new connections there are, and logins progress however busy the sessions are.
 //!
@@ -18,15 +18,16 @@ use rookery_telemetry::{Counter, Registry};
 use tokio::sync::{Notify, Semaphore, SemaphorePermit};
 use tokio::task::yield_now;
 
-/// Work allowed to new connections per event loop pass, in small reads. Takes less than half a millisecond.
+/// Work that unauthenticated connections may do per event loop pass, in units of one small read. This much takes less
+/// than half a millisecond.
 const ALLOWANCE_PER_PASS: u32 = 16;
-/// Cost of a key exchange, in small reads.
+/// CPU cost of a TLS key exchange, in units of one small read.
 const KEY_EXCHANGE_COST: u32 = 8;
 
-/// Schedules the reads of unauthenticated connections on all arbiters.
+/// Schedules the reads of unauthenticated connections on all worker threads.
 #[derive(Debug)]
 pub(crate) struct HandshakeScheduler {
-    /// Indexed by arbiter.
+    /// The handshake allowance of each worker thread, by thread index.
     shares: Vec<Arc<Allowance>>,
     waits: Counter,
 }
@@ -36,34 +37,34 @@ pub(crate) struct HandshakeScheduler {
 pub(crate) enum ReadCost {
     /// A TLS key exchange and signature.
     KeyExchange,
-    /// A few stream elements, or the end of a TLS handshake.
+    /// A cheap read: a few stream elements, or the end of a TLS handshake.
     Small,
 }
 
 /// Completes when a waiting connection may read.
 pub(crate) type ReadTurn = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// The allowance of the new connections on one arbiter.
+/// The CPU allowance that the unauthenticated connections of one worker thread share per event loop pass.
 #[derive(Debug)]
 struct Allowance {
     /// Lets only one key exchange at a time queue for `left`. The others wait here in FIFO order.
     key_exchange_queue: Semaphore,
-    /// Allowance remaining in this pass.
+    /// Handshake allowance remaining in this event loop pass.
     left: Semaphore,
-    /// Allowance used in this pass.
+    /// Handshake allowance used in this event loop pass.
     used: AtomicUsize,
-    /// Requests a new pass when the remaining allowance is too small.
+    /// Wakes the refill actor when the remaining allowance is too small.
     exhausted: Notify,
     is_exhausted: AtomicBool,
 }
 
-/// Actor on each arbiter that refills the allowance one pass after it was exhausted.
+/// Actor on each worker thread that refills the handshake allowance one event loop pass after it ran out.
 struct RefillActor(Arc<Allowance>);
 
 // === impl HandshakeScheduler ===
 
 impl HandshakeScheduler {
-    /// Starts a refill actor on each arbiter.
+    /// Creates the scheduler, and starts a refill actor on each worker thread.
     pub(crate) fn new(arbiters: &[ArbiterHandle], registry: &Registry) -> Self {
         let start = |arbiter: &ArbiterHandle| {
             let share = Arc::new(Allowance::new());
@@ -80,7 +81,7 @@ impl HandshakeScheduler {
         }
     }
 
-    /// Returns `None` if the connection may read now, or else the turn to wait for.
+    /// Returns `None` if the connection may read now, or else a future that completes when it may.
     pub(crate) fn wait(&self, arbiter: usize, step: ReadCost) -> Option<ReadTurn> {
         let share = self.shares.get(arbiter)?;
         if share.admits(step) {
@@ -137,7 +138,7 @@ impl Allowance {
 
     /// Waits in FIFO order for enough allowance.
     async fn turn(self: Arc<Self>, step: ReadCost) {
-        // Neither semaphore is closed while connections exist.
+        // Acquiring cannot fail here: neither semaphore is closed while connections exist.
         let _queued = match step {
             ReadCost::KeyExchange => self.key_exchange_queue.acquire().await.ok(),
             ReadCost::Small => None,
@@ -148,7 +149,7 @@ impl Allowance {
         }
     }
 
-    /// Consumes allowance. While connections are waiting none remains, so this also requests the next pass.
+    /// Consumes handshake allowance. If none remains, requests a refill, because other connections may be waiting.
     fn use_up(&self, permit: SemaphorePermit<'_>) {
         self.used.fetch_add(permit.num_permits(), Ordering::Relaxed);
         permit.forget();

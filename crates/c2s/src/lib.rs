@@ -1,6 +1,6 @@
 //! Client-to-server (c2s) listeners and connections over TCP and TLS.
 //!
-//! A listener accepts a socket and gives it to an arbiter, where a connection actor owns it. The stream on
+//! A listener accepts a socket and gives it to a worker thread, where a connection actor owns it. The stream on
 //! it is negotiated by `rookery-stream`, secured by `rookery-tls`, logged in by `rookery-auth`, and bound
 //! to a session of `rookery-session`; this crate moves bytes between them.
 //!
@@ -47,35 +47,35 @@ pub use rookery_lifecycle::ListenError;
 pub use rookery_lifecycle::proxy::{ProxyHeader, ProxyProtocol};
 pub use web_clients::{WebClients, WebPermit};
 
-/// The application protocol of client streams over TLS (XEP-0368 §3).
+/// The ALPN protocol name of client streams over direct TLS (XEP-0368 §3).
 const ALPN: &str = "xmpp-client";
 
 /// Settings of the client listeners, streams and sessions.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// `[listener.c2s]`
+    /// The STARTTLS listener's settings, from `[listener.c2s]`.
     pub starttls: StartTlsListener,
-    /// `[listener.c2s_tls]`
+    /// The direct TLS listener's settings, from `[listener.c2s_tls]`.
     pub direct: DirectTlsListener,
-    /// `[limits]`
+    /// The connection and rate limits, from `[limits]`.
     pub limits: Limits,
-    /// `[session]`
+    /// The session settings, from `[session]`.
     pub session: rookery_session::Config,
-    /// `[stream]`
+    /// The stream limits and timeouts, from `[stream]`.
     pub stream: rookery_stream::Config,
 }
 
 /// Dependencies of the client listeners.
 pub struct Services {
-    /// The arbiters, in the order of the indexes that `homes` uses.
+    /// The worker threads, in the order of the indexes that `homes` uses.
     pub arbiters: Vec<ArbiterHandle>,
-    /// Logs clients in.
+    /// Authenticates clients with SASL.
     pub authenticator: Authenticator,
-    /// The certificates.
+    /// The TLS certificates of the served hosts.
     pub certificates: Arc<CertificateStore>,
-    /// The clock.
+    /// Time source for timeouts and rate limits.
     pub clock: Clock,
-    /// The enabled features, which contribute stream features.
+    /// The enabled server features, which add their own stream features.
     pub features: Features,
     /// The account homes, which bind sessions.
     pub homes: Arc<dyn Homes>,
@@ -83,13 +83,13 @@ pub struct Services {
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
     /// The served hosts.
     pub hosts: Hosts,
-    /// The node's lease. Clients are served only while it holds.
+    /// The node's cluster lease. Clients are served only while it is valid.
     pub lease: Lease,
     /// The host to use when a stream header names none.
     pub default_host: String,
     /// The metrics registry.
     pub registry: Registry,
-    /// The task scope that runs the accept loops.
+    /// The group of background tasks in which the accept loops run.
     pub scope: TaskScope,
     /// Signals to stop accepting and to close connections that have no session.
     pub drain: DrainSignal,

@@ -1,4 +1,4 @@
-//! Accepts connections and gives each to an arbiter.
+//! Accepts client connections and gives each to a worker thread.
 
 use std::io::{self, Write as _};
 use std::net::SocketAddr;
@@ -36,7 +36,7 @@ struct AcceptLoop {
     kind: Listener,
     proxies: Settings<ProxyProtocol>,
     context: Arc<ConnectionContext>,
-    /// Round-robin counter that picks the next arbiter.
+    /// Round-robin counter that picks the next worker thread.
     next: AtomicUsize,
 }
 
@@ -96,7 +96,8 @@ impl AcceptLoop {
             let turn = loop {
                 tokio::select! {
                     turn = &mut entering => break Some(turn),
-                    // Connections waiting for a PROXY header hold login permits. Poll them so that they time out.
+                    // Connections that await a PROXY header count against the login limit. Keep polling them, so that
+                    // they time out and free their slots.
                     Some((proxied, turn)) = pending_headers.next() => self.admit_proxied(proxied, turn),
                     () = drain.draining() => break None,
                 }
@@ -177,8 +178,8 @@ impl AcceptLoop {
         socket.into_std()?.write_all(&stream_error)
     }
 
-    /// Passes the socket to the next arbiter, round-robin. The connection migrates to its account's home after
-    /// authentication.
+    /// Passes the socket to the next worker thread, round-robin. After authentication, the connection migrates to the
+    /// thread of its account's home.
     fn hand_over(
         &self,
         socket: TcpStream,

@@ -38,7 +38,7 @@ impl LoginLimit {
         }
     }
 
-    /// Waits for a login permit.
+    /// Waits for a free slot in the limit on concurrent logins.
     pub(crate) async fn enter(&self) -> LoginPermit {
         let turns = Arc::clone(&self.turns);
         if turns.available_permits() == 0 {

@@ -13,9 +13,9 @@ use rookery_tls::HandshakeResult;
 label! {
     /// Which listener accepted a connection.
     pub enum Listener("listener") {
-        /// STARTTLS.
+        /// The plain-text TCP listener, where clients upgrade with STARTTLS.
         C2s = "c2s",
-        /// Direct TLS.
+        /// The direct TLS listener (XEP-0368).
         C2sTls = "c2s_tls",
         /// WebSocket (RFC 7395).
         Websocket = "websocket",
@@ -35,7 +35,7 @@ label! {
         Tls = "tls",
         /// The client timed out.
         Timeout = "timeout",
-        /// The connection broke.
+        /// Reading from or writing to the socket failed.
         TcpReset = "tcp_reset",
         /// The client did not read what was sent to it.
         SlowConsumer = "slow_consumer",
@@ -70,26 +70,26 @@ label! {
     }
 }
 
-/// The metrics of this crate.
+/// Metrics of client connections and listeners.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     /// Open connections.
     pub connections: GaugeFamily<Listener>,
     /// Accepted connections.
     pub accepted: CounterFamily<Listener>,
-    /// The connection limit.
+    /// The configured maximum number of client connections.
     pub capacity: Gauge,
-    /// Sessions by how they are secured.
+    /// Session counts by TLS version, SASL mechanism and channel binding.
     pub(crate) sessions: SecuredSessions,
-    /// Stream errors of both sides.
+    /// Stream errors that were sent to or received from clients.
     pub(crate) stream_errors: StreamErrors,
-    /// Ended connections.
+    /// Closed connections, by listener and reason.
     pub closed: CounterFamily2<Listener, CloseReason>,
     /// Connections that were not accepted.
     pub rejected: CounterFamily2<Listener, Rejection>,
     /// Whether each listener is bound.
     pub up: GaugeFamily<Listener>,
-    /// Ended TLS handshakes.
+    /// TLS handshakes, by listener and result.
     pub handshakes: CounterFamily2<Listener, HandshakeResult>,
     /// How long TLS handshakes take.
     pub handshake_seconds: HistogramFamily<Listener>,

@@ -12,8 +12,10 @@ const CHUNK_BYTES: usize = 16 * 1024;
 /// Estimated maximum number of stanzas in a chunk, for preallocation.
 const STANZAS_PER_CHUNK: usize = 64;
 
-/// Output queue of one connection. The session's budget bounds the stanzas in it. Stream-level output stays small,
-/// because the server stops reading from a client that does not read.
+/// Output queue of one client connection.
+///
+/// `session.max_outgoing_bytes` bounds the stanzas in it. Stream-level output stays small, because the server stops
+/// reading from a client that does not read.
 #[derive(Debug, Default)]
 pub(crate) struct OutputQueue {
     queue: VecDeque<OutputItem>,
@@ -21,9 +23,9 @@ pub(crate) struct OutputQueue {
     queued_bytes: usize,
     // Bytes passed to the transport that the socket may not have accepted yet.
     passed_bytes: usize,
-    // The deliveries among those bytes.
+    // Stanzas that were passed to the transport and that the socket may not have accepted yet.
     in_transport: Vec<Delivery>,
-    // Deliveries that will not be passed to the transport any more.
+    // Stanzas that were withheld from the closing connection, to be returned to the session.
     aside: Vec<Delivery>,
 }
 
@@ -34,16 +36,16 @@ pub(crate) enum OutputItem {
     Raw(Bytes),
     /// A stanza that is returned to the session if it cannot be sent.
     Delivery(Delivery),
-    /// A stanza that the session keeps until the client acknowledges it (XEP-0198).
+    /// A stanza of which the session retains a copy until the client acknowledges it (XEP-0198).
     Kept(Stanza),
 }
 
 /// Output that the socket has accepted since the last flush.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Flushed {
-    /// Bytes of stanzas to give back to the budget.
+    /// Size of the written stanzas, which no longer count against the session's output limit.
     pub(crate) bytes: usize,
-    /// Ids of the message log rows that were written, in order.
+    /// Ids of the stored messages that were written to the socket, in order.
     pub(crate) rows: Vec<RowId>,
 }
 
@@ -74,7 +76,7 @@ impl OutputQueue {
         self.queued_bytes.saturating_add(self.passed_bytes)
     }
 
-    /// Writes the next piece of the queue into `plaintext`.
+    /// Serialises the next chunk of queued output, about one TLS record, into `plaintext`.
     pub(crate) fn next_chunk(&mut self, plaintext: &mut Vec<u8>) {
         plaintext.reserve(self.queued_bytes.min(CHUNK_BYTES));
         self.in_transport
@@ -110,8 +112,10 @@ impl OutputQueue {
         }
     }
 
-    /// Moves the queued stanzas aside for [`undelivered`](Self::undelivered), so that they do not delay the stream
-    /// error to a slow client. Stream-level output, such as acknowledgements (XEP-0198 §4), stays queued.
+    /// Withholds the queued stanzas, so that they do not delay the stream error to a slow client.
+    ///
+    /// [`undelivered`](Self::undelivered) returns them. Stream-level output, such as acknowledgements (XEP-0198 §4),
+    /// stays queued.
     pub(crate) fn set_aside(&mut self) {
         let queue = std::mem::take(&mut self.queue).into_iter();
         let (said, stanzas): (Vec<_>, Vec<_>) =

@@ -4,7 +4,7 @@ use rookery_auth::{ChannelBinding, MechanismLabel, Success};
 use rookery_telemetry::{Gauge, GaugeFamily3, Registry, label};
 
 label! {
-    /// Which TLS a session runs on.
+    /// The TLS version of a session's connection, as a metric label.
     pub(crate) enum TlsVersion("tls_version") {
         None = "none",
         Tls12 = "1.2",
@@ -25,7 +25,7 @@ label! {
 /// Placeholder TLS version for streams over HTTPS, where a proxy may have terminated TLS.
 pub(crate) const HTTPS: &str = "https";
 
-/// Sessions by how they are secured.
+/// Gauges that count sessions by TLS version, SASL mechanism and channel binding.
 #[derive(Clone, Debug)]
 pub(crate) struct SecuredSessions(GaugeFamily3<TlsVersion, MechanismLabel, Binding>);
 
@@ -37,7 +37,7 @@ pub(crate) struct LoginSecurity {
     binding: Binding,
 }
 
-/// A session that is counted until this is dropped.
+/// Guard that counts one session in a gauge until it is dropped.
 #[derive(Debug)]
 pub(crate) struct SessionGauge(Gauge);
 
@@ -51,7 +51,7 @@ impl SecuredSessions {
         ))
     }
 
-    /// Counts one session.
+    /// Counts one session under its security labels until the returned guard is dropped.
     pub(crate) fn count(&self, how: LoginSecurity) -> SessionGauge {
         let gauge = self.0.of(how.tls, how.mechanism, how.binding).clone();
         gauge.add(1);
@@ -62,7 +62,7 @@ impl SecuredSessions {
 // === impl LoginSecurity ===
 
 impl LoginSecurity {
-    /// `tls_version` is `None` for an unencrypted connection.
+    /// Builds the security labels of a successful login. `tls_version` is `None` for an unencrypted connection.
     pub(crate) fn new(tls_version: Option<&str>, login: &Success) -> Self {
         Self {
             tls: match tls_version {

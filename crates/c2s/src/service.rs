@@ -32,7 +32,7 @@ struct HostFeatures {
     in_clear: Bytes,
     secure: Bytes,
     binding: Bytes,
-    /// For clients that have a resource already (XEP-0386).
+    /// Stream features for clients that bound a resource during authentication (XEP-0386).
     bound: Bytes,
     offer_in_clear: Arc<Offer>,
     /// SASL offers for clients without certificates, keyed by the channel bindings of their TLS sessions.
@@ -73,7 +73,7 @@ impl ClientService {
             write_features(&announced)
         };
         let binding = self.features.stream_features(Binding, host);
-        // A session is requested after binding, or never (RFC 3921 §3).
+        // Omit the legacy session feature for Bind 2: it is only requested right after RFC 6120 binding (RFC 3921 §3).
         let mut bound = binding.clone();
         bound.retain(|feature| feature.namespace() != ns::SESSION);
         let offers = bindings().map(|channel_bindings| {
@@ -192,7 +192,7 @@ impl Service for ClientService {
         let mut random = [0; 16];
         if let Err(error) = getrandom::fill(&mut random) {
             // The id is then predictable, but nothing in this server relies on it being secret.
-            tracing::error!(%error, "no random bytes available for a stream id");
+            tracing::error!(%error, "no random bytes available for a stream id; using a predictable id");
         }
         URL_SAFE_NO_PAD.encode(random)
     }

@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 /// Number of bytes read ahead from a pipe to test whether it is readable.
 const READ_AHEAD_BYTES: usize = 4096;
 
-/// A socket that is registered with an arbiter's event loop.
+/// A client's socket that is registered with a worker thread's event loop.
 #[derive(Debug)]
 pub(crate) enum Socket {
     Tcp(TcpStream),
@@ -22,7 +22,7 @@ pub(crate) enum Socket {
 pub(crate) struct Pipe {
     /// Bytes that were read ahead to test readability.
     seen: Vec<u8>,
-    /// The underlying stream.
+    /// This connection's end of the in-memory pipe to the HTTP listener.
     stream: DuplexStream,
 }
 
@@ -39,7 +39,7 @@ impl Socket {
     /// Ready when the socket may be readable.
     pub(crate) fn poll_readable(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         match self {
-            // The following read reports any error.
+            // Ignore an error here, because the read that follows reports it.
             Self::Tcp(socket) => socket.poll_read_ready(cx).map(drop),
             Self::Pipe(pipe) if !pipe.seen.is_empty() => Poll::Ready(()),
             Self::Pipe(pipe) => {
@@ -96,7 +96,7 @@ impl Socket {
         matches!(ready, Some(Ok(ready)) if ready.is_read_closed())
     }
 
-    /// Deregisters the socket from this arbiter's event loop.
+    /// Deregisters the socket from this worker thread's event loop.
     pub(crate) fn detach(self) -> io::Result<Detached> {
         Ok(match self {
             Self::Tcp(socket) => Detached::Tcp(socket.into_std()?),
@@ -108,7 +108,7 @@ impl Socket {
 // === impl Detached ===
 
 impl Detached {
-    /// Registers the socket with this arbiter's event loop.
+    /// Registers the socket with this worker thread's event loop.
     pub(crate) fn attach(self) -> io::Result<Socket> {
         Ok(match self {
             Self::Tcp(socket) => Socket::Tcp(TcpStream::from_std(socket)?),

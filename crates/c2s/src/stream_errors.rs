@@ -8,9 +8,9 @@ use rookery_telemetry::{CounterFamily2, Label, Registry, label};
 label! {
     /// Who sent a stream error.
     pub(crate) enum Direction("direction") {
-        /// The client.
+        /// The client sent the stream error.
         In = "in",
-        /// The server.
+        /// The server sent the stream error.
         Out = "out",
     }
 }
@@ -47,7 +47,7 @@ label! {
     }
 }
 
-/// Counts the stream errors of both sides.
+/// Counts the stream errors that are sent to or received from clients.
 #[derive(Clone, Debug)]
 pub(crate) struct StreamErrors {
     errors: CounterFamily2<Direction, Condition>,
@@ -61,13 +61,13 @@ impl StreamErrors {
         Self {
             errors: registry.counters2(
                 "stream_errors_total",
-                "Which stream errors are sent or received?",
+                "Stream errors on client streams, by direction and condition.",
             ),
             shared: rookery_delivery::Metrics::of(registry),
         }
     }
 
-    /// Counts the error that a stream ends with, if it does.
+    /// Counts the stream error that ended a stream. Does nothing if the stream ended without one.
     pub(crate) fn count(&self, ending: &Ending) {
         let (direction, error) = match ending {
             Ending::Error(error) => (Direction::Out, error),

@@ -13,7 +13,8 @@ pub(crate) struct ReadRates {
     pub(crate) stanzas: Option<Rate>,
 }
 
-/// Token buckets of one client, created when a rate first applies. Within the limits, a read costs two subtractions.
+/// Read rate limiter of one client. Its token buckets are created when a rate first applies. Within the limits, a read
+/// costs only two subtractions.
 #[derive(Debug, Default)]
 pub(crate) struct ReadThrottle {
     /// End of the current read pause.
@@ -27,7 +28,7 @@ pub(crate) struct ReadThrottle {
 // === impl ReadRates ===
 
 impl ReadRates {
-    /// The rates that the limits allow.
+    /// Extracts the byte and stanza rates from the `[limits]` settings.
     pub(crate) fn of(limits: &Limits) -> Self {
         Self {
             bytes: limits.bytes(),
@@ -44,7 +45,7 @@ impl ReadThrottle {
         !std::mem::replace(&mut self.has_warned, true)
     }
 
-    /// Charges a read to the buckets. If it exceeds a limit, starts a pause and returns that limit.
+    /// Counts a socket read against the rate limits. If it exceeds one, pauses reading and returns that limit.
     pub(crate) fn read(
         &mut self,
         rates: &ReadRates,
@@ -75,7 +76,7 @@ impl ReadThrottle {
         self.paused_until
     }
 
-    /// Clears an expired pause. Returns whether there was one.
+    /// Ends the read pause if it has expired. Returns whether it did.
     pub(crate) fn resume(&mut self, now: Instant) -> bool {
         let is_over = self.paused_until.is_some_and(|until| until <= now);
         if is_over {

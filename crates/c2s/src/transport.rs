@@ -15,7 +15,7 @@ use crate::socket::{self, Socket};
 const READ_BUFFER_BYTES: usize = 64 * 1024;
 
 thread_local! {
-    // Lent to one read at a time, so that an idle connection keeps no buffer of its own.
+    // Read buffer that all connections of a thread share, so that an idle connection keeps no buffer of its own.
     static SCRATCH: RefCell<Box<[u8]>> = RefCell::new(vec![0; READ_BUFFER_BYTES].into_boxed_slice());
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct Transport<S = Socket> {
     sent: usize,
 }
 
-/// A transport whose socket is not registered with any event loop, so that it can move between arbiters.
+/// A transport whose socket is not registered with any event loop, so that it can move between worker threads.
 pub(crate) type Detached = Transport<socket::Detached>;
 
 /// State of the message framing (WebSocket) around the stream.
@@ -95,7 +95,7 @@ impl Detached {
         }
     }
 
-    /// Registers the socket with this arbiter's event loop.
+    /// Registers the socket with this worker thread's event loop.
     pub(crate) fn attach(self) -> io::Result<Transport> {
         self.with_socket(socket::Detached::attach)
     }
@@ -289,7 +289,7 @@ impl Transport {
         self.socket.poll_shutdown(cx)
     }
 
-    /// Deregisters the socket from this arbiter's event loop.
+    /// Deregisters the socket from this worker thread's event loop.
     pub(crate) fn detach(self) -> io::Result<Detached> {
         self.with_socket(Socket::detach)
     }

@@ -21,7 +21,7 @@ const PIPE_BYTES: usize = 64 * 1024;
 #[derive(Clone, Debug)]
 pub struct WebClients {
     context: Arc<ConnectionContext>,
-    /// Round-robin counter that picks the next arbiter.
+    /// Round-robin counter that picks the next worker thread.
     next: Arc<AtomicUsize>,
 }
 

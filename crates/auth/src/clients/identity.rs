@@ -42,7 +42,7 @@ impl ClientSecret {
         Secret(Zeroizing::new(URL_SAFE_NO_PAD.encode(&*made)))
     }
 
-    /// Derives 256 pseudorandom bits with HMAC. Only the last part may contain a NUL.
+    /// Derives 256 pseudorandom bits with HMAC. The inputs are joined with NUL, so only `last` may contain one.
     fn make(&self, use_of: &str, names: &[&str], last: &[u8]) -> Vec<u8> {
         let mut text = [&[use_of], names].concat().join("\0").into_bytes();
         text.push(0);

@@ -10,19 +10,19 @@ use crate::metrics::TokenEvent;
 /// A client that has logged in to an account. Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KnownClient {
-    /// Its id.
+    /// The client's id within the account.
     pub id: ClientId,
-    /// When it first logged in.
+    /// When the client first logged in.
     pub first_seen: u64,
-    /// When it logged in last, give or take an hour.
+    /// When the client last logged in, accurate to an hour.
     pub last_seen: u64,
-    /// The name of the software.
+    /// The software name that the client reported.
     pub software: Option<String>,
-    /// The name of the device.
+    /// The device name that the client reported.
     pub device: Option<String>,
-    /// Whether it has logged in with the account's current password.
+    /// Whether the client has logged in with the account's current password.
     pub knows_password: bool,
-    /// Whether it has a valid token.
+    /// Whether the client has a valid FAST token.
     pub has_token: bool,
 }
 
@@ -31,9 +31,9 @@ pub struct KnownClient {
 pub enum Revocation {
     /// Access was revoked.
     Done,
-    /// There is no such client.
+    /// The account has no client with this id.
     Unknown,
-    /// It knows the password, which has to be changed first (§"Revoking access").
+    /// The client knows the password, so the user must change that first (XEP-0494 §"Revoking access").
     KnowsPassword,
 }
 

@@ -30,7 +30,7 @@ use crate::config::Config;
 use crate::hashed_token::Secret;
 use crate::metrics::TokenEvent;
 
-/// The kind of the records.
+/// The record kind under which an account's client records are stored.
 const KIND: &str = "client";
 /// Number of striped write locks. Clients that map to the same lock wait for each other.
 const WRITE_LOCKS: usize = 64;
@@ -59,13 +59,13 @@ pub(crate) struct LockedClient<'a> {
     id: ClientId,
     client: Client,
     salt: Vec<u8>,
-    /// Its tokens, with decoys for empty slots.
+    /// The client's FAST tokens, with decoys for empty slots.
     pub(crate) tokens: [TokenCandidate; 2],
 }
 
 /// A real or decoy token to compare the client's proof with.
 pub(crate) struct TokenCandidate {
-    /// The token.
+    /// The real or decoy token value.
     pub(crate) secret: Secret,
     /// The token's slot, or `None` for a decoy.
     pub(crate) slot: Option<TokenSlot>,
@@ -73,7 +73,7 @@ pub(crate) struct TokenCandidate {
 
 /// A successful login that did not use a token.
 pub(crate) struct ClientLogin<'a> {
-    /// The account.
+    /// The account that the client logged in to.
     pub(crate) account: &'a BareJid,
     /// The salt of the password that the account had when its keys were read.
     pub(crate) salt: Option<&'a [u8]>,
@@ -85,7 +85,7 @@ pub(crate) struct ClientLogin<'a> {
     pub(crate) token: Option<&'a str>,
 }
 
-/// Why a login with a token fails although the client has the token.
+/// Why a FAST login fails although the client presented a matching token.
 #[derive(Debug)]
 pub(crate) enum TokenFailure {
     /// The token is expired or replayed.
@@ -126,7 +126,8 @@ impl Clients {
         }
     }
 
-    /// Locks a client and loads its tokens for a mechanism. Does the same work for an unknown account or client.
+    /// Locks a client's record and loads its tokens for a mechanism. Does the same work for an unknown account or
+    /// client, so that timing reveals nothing.
     pub(crate) async fn hold(
         &self,
         account: &BareJid,
@@ -386,13 +387,13 @@ impl Clients {
         let update = DataUpdate {
             account: account.clone(),
             writes,
-            // Their number is bounded, and each is small.
+            // No quota is needed: an account has a bounded number of client records, and each is small.
             limit: i64::MAX.unsigned_abs(),
         };
         self.inner.store.update_data(update, Fence::NONE).await
     }
 
-    /// Seconds since 1970.
+    /// The current Unix time, in seconds.
     fn now(&self) -> u64 {
         self.inner.clock.unix_millis() / 1000
     }

@@ -20,9 +20,9 @@ pub(crate) enum TokenSlot {
 /// Why a matching token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenRejection {
-    /// It has expired, or the password has changed since it was issued.
+    /// The token has expired, or the password has changed since it was issued.
     Expired,
-    /// Its count was seen before.
+    /// The login's replay counter is not higher than one already used with this token.
     Replayed,
 }
 
@@ -32,11 +32,11 @@ pub(crate) struct NewToken<'a> {
     pub(crate) mechanism: &'a str,
     /// Random seed of the token.
     pub(crate) seed: [u8; 16],
-    /// Seconds since 1970.
+    /// The time of issue, in Unix seconds.
     pub(crate) now: u64,
 }
 
-/// Both slots, in the order in which they are checked.
+/// Both token slots of a client, in the order in which a login checks them.
 pub(crate) const SLOTS: [TokenSlot; 2] = [TokenSlot::Fresh, TokenSlot::Current];
 
 /// The token in this slot, if it was issued for this mechanism.

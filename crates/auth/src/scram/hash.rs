@@ -7,7 +7,7 @@ use sha1::Sha1;
 use sha2::{Digest as _, Sha256, Sha512};
 use zeroize::Zeroizing;
 
-/// Bytes of a hash.
+/// Output length of the hash function, in bytes.
 pub(crate) fn length(hash: ScramHash) -> usize {
     match hash {
         ScramHash::Sha1 => 20,
@@ -16,7 +16,7 @@ pub(crate) fn length(hash: ScramHash) -> usize {
     }
 }
 
-/// `H(text)`.
+/// Computes SCRAM's `H(text)`, the plain hash.
 pub(crate) fn h(hash: ScramHash, text: &[u8]) -> Vec<u8> {
     work::count();
     match hash {
@@ -26,7 +26,7 @@ pub(crate) fn h(hash: ScramHash, text: &[u8]) -> Vec<u8> {
     }
 }
 
-/// `HMAC(key, text)`.
+/// Computes SCRAM's `HMAC(key, text)` with this hash.
 pub(crate) fn hmac(hash: ScramHash, key: &[u8], text: &[u8]) -> Vec<u8> {
     work::count();
     match hash {

@@ -5,44 +5,44 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::ScramError;
 
-/// `gs2-cbind-flag`.
+/// SCRAM's `gs2-cbind-flag`: whether the client uses channel binding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flag<'a> {
     /// `n`: the client has no channel binding.
     Unsupported,
     /// `y`: the client has channel binding, and believes that the server has none.
     Unoffered,
-    /// `p`: the client binds to the channel by this type.
+    /// `p`: the client requires channel binding of the named type.
     Required(&'a str),
 }
 
-/// `client-first-message`.
+/// SCRAM's `client-first-message`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFirst<'a> {
     /// `gs2-header`, with its final comma.
     pub gs2_header: &'a str,
-    /// The channel binding flag in it.
+    /// The channel binding flag of the GS2 header.
     pub flag: Flag<'a>,
-    /// The authorization identity in it, decoded.
+    /// The decoded authorization identity of the GS2 header.
     pub authzid: Option<String>,
-    /// `client-first-message-bare`.
+    /// `client-first-message-bare`: the message without its GS2 header.
     pub bare: &'a str,
-    /// The user name in it, decoded.
+    /// The decoded user name.
     pub username: String,
-    /// The client's nonce in it.
+    /// The client's nonce.
     pub nonce: &'a str,
 }
 
-/// `client-final-message`.
+/// SCRAM's `client-final-message`, parsed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientFinal<'a> {
-    /// `client-final-message-without-proof`.
+    /// `client-final-message-without-proof`: the part of the message that the proof signs.
     pub without_proof: &'a str,
     /// The value of `c`: the GS2 header and the channel binding data in base 64.
     pub channel_binding: &'a str,
-    /// The value of `r`.
+    /// The combined client and server nonce (attribute `r`).
     pub nonce: &'a str,
-    /// The decoded value of `p`.
+    /// The decoded client proof (attribute `p`).
     pub proof: Vec<u8>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> ClientFirst<'a> {
             "" => None,
             given => Some(saslname(attribute(given, 'a')?)?),
         };
-        // The header is what stands before `bare`.
+        // The GS2 header is everything before the bare message.
         let (gs2_header, _) = message
             .split_at_checked(message.len() - bare.len())
             .ok_or(ScramError::Syntax)?;
@@ -104,7 +104,7 @@ impl<'a> ClientFinal<'a> {
     }
 }
 
-/// A whole message: UTF-8 without NUL.
+/// Decodes a SCRAM message, which must be UTF-8 without NUL.
 fn text(message: &[u8]) -> Result<&str, ScramError> {
     std::str::from_utf8(message)
         .ok()
@@ -142,7 +142,7 @@ fn extension(part: &str) -> Result<(), ScramError> {
     }
 }
 
-/// `"p=" cb-name`.
+/// Parses the channel binding type from a flag of the form `"p=" cb-name`.
 fn binding_name(flag: &str) -> Result<&str, ScramError> {
     let name = attribute(flag, 'p')?;
     let allowed = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'.' || byte == b'-';
@@ -153,7 +153,7 @@ fn binding_name(flag: &str) -> Result<&str, ScramError> {
     }
 }
 
-/// `saslname`: `=2C` stands for a comma, `=3D` for an equals sign, and nothing else follows one.
+/// Unescapes a `saslname`: `=2C` is a comma and `=3D` an equals sign. Any other `=` is a syntax error.
 fn saslname(value: &str) -> Result<String, ScramError> {
     let mut pieces = value.split('=');
     let mut name = pieces.next().unwrap_or_default().to_owned();
@@ -169,7 +169,7 @@ fn saslname(value: &str) -> Result<String, ScramError> {
     Ok(name)
 }
 
-/// Printable ASCII; a comma cannot occur, since it ends the attribute.
+/// Checks that a nonce is printable ASCII. It cannot contain a comma, which would have ended the attribute.
 fn printable(value: &str) -> Result<&str, ScramError> {
     if value.bytes().all(|byte| byte.is_ascii_graphic()) {
         Ok(value)

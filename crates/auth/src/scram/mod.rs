@@ -13,17 +13,16 @@ pub use server::{Channel, ServerFinal, ServerFirst};
 
 use rookery_stream::SaslCondition;
 
-/// Why a SCRAM exchange fails; the words are those of `server-error-value` (RFC 5802 §7) where it has
-/// some.
+/// Why a SCRAM exchange failed. Messages follow `server-error-value` (RFC 5802 §7) where that defines one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramError {
     /// A message does not follow the syntax.
-    #[error("invalid encoding")]
+    #[error("invalid encoding of a SCRAM message")]
     Syntax,
-    /// A mandatory extension, `m=`, of which there are none yet (§5.1).
+    /// The client sent a mandatory extension (`m=`). None are defined yet (RFC 5802 §5.1).
     #[error("extensions not supported")]
     Extension,
-    /// The flag contradicts the mechanism: `-PLUS` goes with `p`, and nothing else does (§6).
+    /// The channel binding flag contradicts the mechanism: `p` is required with `-PLUS` and forbidden otherwise (§6).
     #[error("the channel binding flag does not go with the mechanism")]
     Flag,
     /// The client assumes that the server has no channel binding, so the mechanism list was tampered with (§6).
@@ -32,14 +31,14 @@ pub enum ScramError {
     /// A type of channel binding that this connection does not have (§6).
     #[error("unsupported channel binding type")]
     UnsupportedBinding,
-    /// The client is bound to another channel than this one (§6).
+    /// The client's channel binding data belongs to a different TLS session (§6).
     #[error("channel bindings don't match")]
     Mismatch,
     /// The nonce is not the one that the server sent (§5.1).
     #[error("the nonce is not that of this exchange")]
     Nonce,
     /// The proof is wrong, or there is no such user.
-    #[error("invalid proof")]
+    #[error("invalid proof in the SCRAM exchange: wrong password or unknown user")]
     Proof,
 }
 

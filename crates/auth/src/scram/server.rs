@@ -16,11 +16,11 @@ use crate::offer::{ChannelBinding, TlsFacts};
 /// Channel binding inputs of a SCRAM exchange.
 #[derive(Clone, Copy, Debug)]
 pub struct Channel<'a> {
-    /// Whether the mechanism is the `-PLUS` one.
+    /// Whether the client chose a `-PLUS` mechanism.
     pub plus: bool,
     /// Whether `-PLUS` mechanisms were offered.
     pub plus_offered: bool,
-    /// Where the channel binding data comes from.
+    /// The TLS session that supplies the channel binding data.
     pub tls: Option<&'a TlsFacts>,
 }
 
@@ -137,7 +137,7 @@ impl ServerFirst {
 // === impl ServerFinal ===
 
 impl ServerFinal {
-    /// Reads `client-final-message`; when all is right, answers with `server-final-message`.
+    /// Verifies `client-final-message`, and returns `server-final-message` if the proof is valid.
     pub fn finish(self, message: &[u8]) -> Result<Vec<u8>, ScramError> {
         let last = ClientFinal::parse(message)?;
         if last.channel_binding != self.channel_binding {
@@ -154,7 +154,7 @@ impl ServerFinal {
         Ok(format!("v={}", STANDARD.encode(signature)).into_bytes())
     }
 
-    /// Whether the proof shows the client's key (§3). It takes the same steps for any user.
+    /// Whether the proof was made with the account's client key (RFC 5802 §3). Takes the same time for unknown users.
     fn is_proven(&self, proof: &[u8], auth_message: &[u8]) -> bool {
         let signature = hash::hmac(self.hash, &self.keys.stored_key, auth_message);
         let client_key: Zeroizing<Vec<u8>> =

@@ -16,13 +16,13 @@ use crate::throttle::ReadThrottle;
 /// Maximum number of session messages queued for a connection.
 const MAILBOX_CAPACITY: usize = 4096;
 
-/// Owns a connection until it closes or migrates to another arbiter.
+/// Actor that owns a client connection until it closes or migrates to another worker thread.
 #[derive(Debug)]
 pub(super) struct ConnectionActor {
     pub(super) connection: Option<Box<Connection>>,
 }
 
-/// Starts a connection on the current arbiter, whose index is `arbiter`.
+/// Starts a client connection on the current worker thread, whose index is `arbiter`.
 pub(crate) fn accept(
     accepted: AcceptedConnection,
     context: Arc<ConnectionContext>,
@@ -38,7 +38,9 @@ pub(crate) fn accept(
     let accepted = context.clock.now();
     let mut transport = match transport.attach() {
         Ok(transport) => transport,
-        Err(error) => return tracing::warn!(%peer, %error, "cannot register the socket"),
+        Err(error) => {
+            return tracing::warn!(%peer, %error, "client connection dropped: cannot register the socket for I/O");
+        }
     };
     let security = match listener {
         Listener::C2s => Security::StartTls(context.policy),
@@ -50,7 +52,7 @@ pub(crate) fn accept(
     if listener == Listener::C2sTls
         && let Err(error) = transport.secure(&context.direct, None)
     {
-        return tracing::error!(%peer, %error, "cannot create a TLS session");
+        return tracing::error!(%peer, %error, "client connection dropped: cannot create a TLS session");
     }
     let (config, service) = (context.stream.keep(), Arc::clone(&context.service));
     let now = accepted.into_std();
@@ -84,7 +86,7 @@ pub(crate) fn accept(
 // === impl ConnectionActor ===
 
 impl ConnectionActor {
-    /// Starts the actor on this arbiter.
+    /// Starts the connection's actor on the current worker thread.
     pub(super) fn launch(connection: Connection) {
         Self {
             connection: Some(Box::new(connection)),

@@ -37,7 +37,7 @@ pub(super) struct AttachedSession {
 // === impl AttachedSession ===
 
 impl AttachedSession {
-    /// Attaches `session` to this connection, with fresh credit.
+    /// Attaches `session` to this connection, with a new allowance of in-flight stanzas.
     fn new(
         session: Addr<SessionActor>,
         link: ConnectionId,
@@ -60,7 +60,7 @@ impl AttachedSession {
         }
     }
 
-    /// A session that was resumed here (XEP-0198 §5).
+    /// Attaches a session that the client has resumed on this connection (XEP-0198 §5).
     pub(super) fn resumed(
         claim: SessionClaim,
         budget: Arc<Budget>,
@@ -143,7 +143,7 @@ impl Connection {
                 self.handle_input(Input::Bound { jid, outcomes }, ctx);
                 self.release();
                 if self.context.drain.is_draining() {
-                    // The home may have announced the shutdown to its sessions before this one was bound.
+                    // The home may have announced the node's shutdown before this session was bound, so end it here.
                     self.shut_down(Close::SystemShutdown, ctx);
                 }
             }

@@ -1,4 +1,4 @@
-//! Executes the effects that the stream negotiation produces.
+//! Executes the actions that the stream negotiation requests, such as writing bytes or starting TLS.
 
 use actix::ActorContext;
 use rookery_delivery::Load;
@@ -34,10 +34,10 @@ impl SessionBatch {
 }
 
 impl Connection {
-    /// Executes effects in order. Input for the session is sent as one batch.
+    /// Executes the actions that the stream negotiation requested, in order. Input for the session is sent as one batch.
     pub(super) fn execute_effects(&mut self, effects: Vec<Effect>, ctx: &mut Ctx) {
         let mut batch = SessionBatch::default();
-        // Usually every effect is a stanza.
+        // Usually every effect carries one stanza, so their number estimates the size of the batch.
         let stanzas = effects.len();
         for effect in effects {
             match effect {
@@ -72,7 +72,8 @@ impl Connection {
         self.submit(batch, ctx);
     }
 
-    /// Builds the error reply to an invalid stanza. The session sends it, because it counts both stanzas.
+    /// Builds the error reply to an invalid stanza. The session sends it, because stream management must count both
+    /// the stanza and the reply.
     fn refused(&self, fault: &StanzaFault) -> ClientInput {
         // Reply to the client itself, whatever `from` it claimed (RFC 6120 §8.1.1.1).
         let mut stanza = fault.stanza.clone();
@@ -90,7 +91,7 @@ impl Connection {
         self.send_chunk();
         let (acceptor, host) = (&self.context.starttls, self.negotiation.host());
         if let Err(error) = self.transport.secure(acceptor, host) {
-            tracing::error!(peer = %self.info.peer, %error, "cannot create a TLS session");
+            tracing::error!(peer = %self.info.peer, %error, "client connection dropped: cannot create a TLS session");
             self.closing(CloseReason::Internal);
             ctx.stop();
         }
@@ -117,8 +118,8 @@ impl Connection {
             permit: permit.traced(span),
         };
         if attached.session.try_send(from_client).is_err() {
-            // Credit keeps the session's mailbox far below its capacity, so this fails only if the session has
-            // panicked. The client has to reconnect.
+            // The limit on in-flight stanzas keeps the session's mailbox far below its capacity, so this fails only if
+            // the session has panicked. The client has to reconnect.
             tracing::error!(peer = %self.info.peer, "closing the stream: the session actor has stopped");
             self.closing(CloseReason::Internal);
             let error = StreamError::new(StreamCondition::InternalServerError);
@@ -126,7 +127,8 @@ impl Connection {
         }
     }
 
-    /// Starts a trace span for a batch of stanzas, if it is traced. The span ends when they are settled.
+    /// Starts a trace span for a batch of stanzas, if it is traced. The span ends when they are all delivered, stored
+    /// or bounced.
     fn begin_route(&self, stanzas: usize) -> Option<Span> {
         if stanzas == 0 {
             return None;

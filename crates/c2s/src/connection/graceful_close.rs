@@ -21,13 +21,13 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 const CLIENT_CLOSE_GRACE: Duration = Duration::from_millis(200);
 /// How long the server waits for the client to close its side after closing its own.
 const PEER_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum reads per wake-up before yielding to other connections.
+/// Maximum socket reads per wake-up before yielding to other connections.
 const MAX_READS_PER_POLL: usize = 4;
 
 /// State of a graceful close, with the deadline of that state.
 #[derive(Debug, Default)]
 pub(super) enum GracefulClose {
-    /// Not started.
+    /// The close has not started.
     #[default]
     None,
     /// Writing the remaining output.
@@ -41,7 +41,7 @@ pub(super) enum GracefulClose {
 // === impl GracefulClose ===
 
 impl GracefulClose {
-    /// Advances the close. Ready when the socket can be dropped.
+    /// Advances the graceful close. Returns `Ready` when the socket can be dropped.
     pub(super) fn poll(
         &mut self,
         connection: &mut Connection,
@@ -95,7 +95,7 @@ impl GracefulClose {
         !matches!(self, Self::AwaitingClient(_))
     }
 
-    /// Ends the server's side.
+    /// Closes the server's side of the transport, and starts waiting for the client to close its own.
     pub(super) fn end(&mut self, connection: &mut Connection) {
         connection.transport.close();
         *self = Self::Ended(connection.context.clock.now() + PEER_CLOSE_TIMEOUT);

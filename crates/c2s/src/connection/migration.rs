@@ -1,4 +1,4 @@
-//! Migrates a connection, once it has authenticated, to the arbiter of its account's home.
+//! Migrates a client connection, once it has authenticated, to the worker thread of its account's home.
 //!
 //! From then on the connection, its session and the home share a thread, so their messages never cross threads.
 
@@ -14,7 +14,7 @@ use crate::outgoing::OutputQueue;
 use crate::throttle::ReadThrottle;
 use crate::transport::Detached;
 
-/// A connection in transit between two arbiters. It has authenticated and has no session yet.
+/// A connection in transit between two worker threads. It has authenticated and has no session yet.
 #[derive(Debug)]
 struct MigratingConnection {
     context: Arc<ConnectionContext>,
@@ -28,7 +28,7 @@ struct MigratingConnection {
 // === impl Connection ===
 
 impl Connection {
-    /// Starts the migration after authentication, unless the account's home is on this arbiter.
+    /// Starts the migration after authentication, unless the account's home is on this worker thread.
     pub(super) fn authenticated(&mut self, account: &BareJid, ctx: &mut Ctx) {
         self.pending_login = None;
         self.login = None;
@@ -48,7 +48,7 @@ impl Connection {
         }
     }
 
-    /// Sends the connection to the arbiter of the account's home.
+    /// Sends the connection to the worker thread of the account's home.
     pub(super) fn migrate(self) {
         let account = self.negotiation.account();
         let target = account.map_or(self.arbiter, |account| self.context.homes.arbiter(account));
@@ -65,7 +65,9 @@ impl Connection {
         let arbiters = Arc::clone(&context);
         let transport = match transport.detach() {
             Ok(transport) => transport,
-            Err(error) => return tracing::warn!(%peer, %error, "connection migration failed"),
+            Err(error) => {
+                return tracing::warn!(%peer, %error, "client disconnected: cannot move its socket off a worker thread");
+            }
         };
         let moving = MigratingConnection {
             context,
@@ -80,7 +82,7 @@ impl Connection {
             .get(target)
             .is_some_and(|arbiter| arbiter.spawn_fn(move || moving.arrive(target)));
         if !sent {
-            tracing::warn!(%peer, target, "connection migration failed: the target thread has stopped");
+            tracing::warn!(%peer, target, "client disconnected: the worker thread of its account has stopped");
         }
     }
 }
@@ -100,7 +102,7 @@ impl MigratingConnection {
         let transport = match transport.attach() {
             Ok(transport) => transport,
             Err(error) => {
-                return tracing::warn!(peer = %info.peer, %error, "connection migration failed");
+                return tracing::warn!(peer = %info.peer, %error, "client disconnected: cannot move its socket to a worker thread");
             }
         };
         let read = context.clock.now();

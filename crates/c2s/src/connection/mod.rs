@@ -1,8 +1,8 @@
 //! One client's connection: an actor that owns the socket and drives the stream on it.
 //!
-//! The actor runs on the arbiter that accepted it until the client has authenticated. Then it migrates, once, to
-//! the arbiter of the account's home, where its session also runs. [`Negotiation`] makes all decisions about the
-//! stream; this module moves bytes and executes effects:
+//! The actor runs on the worker thread (actix arbiter) that accepted it until the client has authenticated. Then it
+//! migrates, once, to the thread of the account's home, where its session also runs. [`Negotiation`] makes all
+//! decisions about the stream; this module moves bytes and executes the actions that it requests:
 //!
 //! - `actor`: the actix actor
 //! - `pump`: reads, writes and timers
@@ -11,7 +11,7 @@
 //! - `login`: TLS handshake and SASL
 //! - `binding`: resource binding and the attached session
 //! - `resuming`: stream resumption
-//! - `migration`: the move to another arbiter
+//! - `migration`: the move to another worker thread
 
 mod actor;
 mod binding;
@@ -51,7 +51,7 @@ use binding::AttachedSession;
 /// The actix context of a connection actor.
 type Ctx = Context<ConnectionActor>;
 
-/// A newly accepted connection, not yet started on an arbiter.
+/// A newly accepted connection, not yet started on a worker thread.
 #[derive(Debug)]
 pub(crate) struct AcceptedConnection {
     pub(crate) listener: Listener,
@@ -66,7 +66,7 @@ pub(crate) struct AcceptedConnection {
 #[derive(Debug)]
 struct Connection {
     context: Arc<ConnectionContext>,
-    /// Index of the arbiter that runs the connection.
+    /// Index of the worker thread that runs the connection.
     arbiter: usize,
     info: ConnectionInfo,
     transport: Transport,
@@ -77,7 +77,7 @@ struct Connection {
     attached: Option<AttachedSession>,
     outgoing: OutputQueue,
     phase: Phase,
-    /// Whether the connection is about to migrate to the arbiter of the account's home.
+    /// Whether the connection is about to migrate to the worker thread of the account's home.
     is_migrating: bool,
     throttle: ReadThrottle,
     /// Time of the last read.
@@ -90,11 +90,11 @@ struct Connection {
 struct PendingLogin {
     /// TLS details for the authenticator.
     tls: Option<rookery_auth::TlsFacts>,
-    /// The handshake scheduler's turn that must complete before the next read.
+    /// The wait for the handshake scheduler, which must complete before the next socket read.
     turn: Option<ReadTurn>,
 }
 
-/// Peer address, admission permit, and the data for a connection's metrics and tracing.
+/// A connection's peer address, its slot in the connection limits, and its data for metrics and tracing.
 #[derive(Debug)]
 struct ConnectionInfo {
     listener: Listener,
@@ -158,7 +158,7 @@ impl ConnectionInfo {
 // === impl Connection ===
 
 impl Connection {
-    /// Passes an input to the stream negotiation and executes the resulting effects.
+    /// Passes an input to the stream negotiation and executes the actions that it requests.
     fn handle_input(&mut self, input: Input, ctx: &mut Ctx) {
         let mut effects = Vec::new();
         let now = self.context.clock.now();
@@ -167,7 +167,7 @@ impl Connection {
         self.wake();
     }
 
-    /// Schedules another poll of the pump.
+    /// Wakes the connection's I/O loop, so that it is polled again.
     fn wake(&self) {
         if let Some(waker) = &self.waker {
             waker.wake_by_ref();
@@ -222,7 +222,7 @@ impl Connection {
         };
         let mut error = StreamError::new(condition);
         if close == Close::SlowConsumer {
-            error = error.with_text("you do not read what is sent to you");
+            error = error.with_text("too much unread data is queued for this client");
         }
         self.closing(reason);
         if close == Close::NotAuthorized {

@@ -31,11 +31,12 @@ const MAX_READS_PER_POLL: usize = 4;
 /// Backpressure threshold: reading pauses while this many bytes are waiting to be written.
 const BACKPRESSURE_BYTES: usize = 256 * 1024;
 
-/// Drives one connection; ends when the connection ends or moves.
+/// The I/O loop of one client connection. The future completes when the connection closes or changes threads.
 pub(super) struct Pump {
     timer: Option<Pin<Box<Sleep>>>,
     graceful_close: GracefulClose,
-    /// Completes when the node starts draining. Dropped once a session is bound, because its home notifies it.
+    /// Completes when the node starts draining. Dropped once a session is bound, because from then on the account's
+    /// home announces the shutdown.
     node_stops: Option<BoxFuture<'static, ()>>,
     /// Wakes an idle connection when the node loses its lease.
     lease_lost: Option<BoxFuture<'static, ()>>,
@@ -60,7 +61,8 @@ impl ActorFuture<ConnectionActor> for Pump {
         self.poll_timer(connection, ctx, cx);
         connection.poll_read(ctx, cx);
         if !connection.context.lease.holds() {
-            // Another node may have taken over. Do not end the stream, so that it can be resumed.
+            // The node lost its lease, so another node may have taken over its accounts. Drop the connection without
+            // ending the stream, so that the client can resume.
             connection.closing(CloseReason::CutOff);
             ctx.stop();
             return Poll::Ready(());
@@ -84,7 +86,7 @@ impl ActorFuture<ConnectionActor> for Pump {
             ctx.stop();
             return Poll::Ready(());
         }
-        // The deadline may have changed with what was read.
+        // Reading may have moved the deadline, so set the timer again.
         self.poll_timer(connection, ctx, cx);
         Poll::Pending
     }
@@ -93,7 +95,7 @@ impl ActorFuture<ConnectionActor> for Pump {
 // === impl Pump ===
 
 impl Pump {
-    /// A pump that ends the stream when the drain begins, as long as there is no session.
+    /// Creates the I/O loop. Until a session is bound, it ends the stream when the node starts draining.
     pub(super) fn new(mut drain: DrainSignal, lease: &Lease) -> Self {
         Self {
             lease_lost: lease.lost().map(FutureExt::boxed),
@@ -137,7 +139,7 @@ impl Pump {
         stream.into_iter().chain(pause).min()
     }
 
-    /// Sets the timer to the next deadline, and reports it when it is reached.
+    /// Sets the timer to the connection's next deadline, and handles the deadline once it has passed.
     fn poll_timer(&mut self, connection: &mut Connection, ctx: &mut Ctx, cx: &mut TaskContext<'_>) {
         loop {
             let Some(deadline) = self.deadline(connection) else {
@@ -233,7 +235,8 @@ impl Connection {
         cx.waker().wake_by_ref(); // More input may be ready; yield to other connections first.
     }
 
-    /// Ready when the socket may be read. An unauthenticated connection with input first waits for its turn.
+    /// Returns `Ready` when the socket may be read. An unauthenticated connection first waits for the handshake
+    /// scheduler.
     fn poll_turn(&mut self, cx: &mut TaskContext<'_>) -> Poll<()> {
         let Some(pending_login) = &mut self.pending_login else {
             return Poll::Ready(());
@@ -357,7 +360,8 @@ impl Connection {
         true
     }
 
-    /// Releases budget and confirms delivered messages after the socket has accepted all pending output.
+    /// Frees the written bytes in the session's output limit, and reports the written stored messages to the session.
+    /// Called once the socket has accepted all pending output.
     fn confirm(&mut self) {
         let flushed = self.outgoing.flushed();
         let Some(attached) = &self.attached else {
@@ -370,8 +374,8 @@ impl Connection {
                 .try_send(RowsWritten(flushed.rows))
                 .is_err()
         {
-            // The messages stay owed and are delivered again.
-            tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session");
+            // The stored messages stay unconfirmed, so they will be delivered again.
+            tracing::debug!(peer = %self.info.peer, "cannot confirm delivery to the session; messages will be resent");
         }
     }
 }

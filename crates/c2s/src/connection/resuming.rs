@@ -75,7 +75,7 @@ impl Connection {
         match answer {
             Ok(resumed) => {
                 if self.phase != Phase::Open || self.negotiation.is_ending() {
-                    // Dropping the claim makes the session wait for resumption again.
+                    // This connection is closing. Dropping `resumed` makes the session wait for another resumption.
                     return;
                 }
                 let Resumed {
