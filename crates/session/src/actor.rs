@@ -1,4 +1,4 @@
-//! The session actor, which runs on the same arbiter as its connection and its account's home.
+//! The session actor, which runs on the same worker thread as its connection and its account's home.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,15 +51,15 @@ pub struct SessionActor {
     /// Id of the current or last connection.
     pub(crate) link: ConnectionId,
     pub(crate) attachment: Attachment,
-    /// Whether that connection has reported its close.
+    /// Whether the current or last connection has reported that it closed.
     pub(crate) is_connection_closed: bool,
     /// Stream management, once the client has enabled it.
     pub(crate) managed: Option<Box<Managed>>,
     /// Stanzas held back while the client is inactive (XEP-0352).
     pub(crate) gate: Gate,
-    /// Deliveries that arrived after the connection or session ended.
+    /// Stanzas that could not be sent because the connection or session had ended, or the session was moving.
     pub(crate) late: Vec<Delivery>,
-    /// Number of confirmations that wait for a retry because the home was busy.
+    /// Number of delivery confirmations that wait for a retry because the home was busy.
     pub(crate) retried_confirmations: u32,
     /// The client's stanzas that were in flight when its connection closed.
     pub(crate) unsettled: Option<Box<UnsettledStanzas>>,
@@ -84,17 +84,17 @@ pub(crate) enum Attachment {
     Gone,
 }
 
-/// Stanzas from the home, sent by the port.
+/// Stanzas that the account's home delivers to the session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Deliver(pub(crate) Vec<Delivery>);
 
-/// The home's request to close the session, sent by the port.
+/// The home's request to close the session.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct End(pub(crate) Close);
 
-/// The home has dropped the port, so no more deliveries follow.
+/// Notifies the session that the home has dropped its handle to it, so no more deliveries follow.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Released;
@@ -102,7 +102,7 @@ pub(crate) struct Released;
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Starts a session on this arbiter, which asks for its resource at once. Its connection is the first link.
+    /// Starts a session for `connection` on this worker thread. The session asks the home for its resource at once.
     pub fn launch(
         session: SessionId,
         wanted: BindParameters,
@@ -177,15 +177,15 @@ impl SessionActor {
         let is_bound = answer.is_ok();
         self.tell(ToConnection::Bound(answer));
         if !is_bound || matches!(self.attachment, Attachment::Over) {
-            // Nothing was bound, or the connection ended while it waited for it.
+            // The bind failed, or the connection closed while the bind was pending.
             self.finish(Vec::new(), ctx);
         }
     }
 
     /// Sends a message to the connection, if there is one.
     ///
-    /// The connection's mailbox cannot grow without bound: the session's budget limits it, and so does the pause in
-    /// reading from a client that leaves its replies unread.
+    /// The connection's mailbox cannot grow without bound: the session's output limit bounds it, and so does the pause
+    /// in reading from a client that leaves its replies unread.
     pub(crate) fn tell(&mut self, message: ToConnection) {
         let Attachment::Connected(connection) = &self.attachment else {
             return;
@@ -195,7 +195,7 @@ impl SessionActor {
             Err(SendError::Full(message)) => {
                 let full = self.shared.metrics.limited.of(Limiter::ConnectionQueue);
                 full.increment();
-                // actix grants each sender one place beyond the capacity, and a clone is another one.
+                // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send.
                 match connection.clone().try_send(message) {
                     Ok(()) => return,
                     Err(error) => error.into_inner(),
@@ -203,13 +203,13 @@ impl SessionActor {
             }
             Err(SendError::Closed(message)) => message,
         };
-        // The connection has stopped, and its `ConnectionClosed` follows.
+        // The connection has stopped. Keep its stanzas until its `ConnectionClosed` message arrives.
         if let ToConnection::Deliver(batch) = refused {
             self.late.extend(batch);
         }
     }
 
-    /// Stamps stanzas and hands them to the home.
+    /// Sets the `from` of the client's stanzas and submits them to the account's home.
     fn submit(&mut self, stanzas: Vec<Stanza>, permit: Permit, ctx: &mut Context<Self>) {
         if self.session.key().is_none() {
             return;
@@ -238,8 +238,8 @@ impl SessionActor {
         self.offer(stamped, permit, ctx);
     }
 
-    /// Submits stanzas to the home. If it is busy, they are bounced here, except IQ responses: those are retried,
-    /// because their requests get no other (RFC 6120 §8.2.3).
+    /// Submits stanzas to the home, and bounces them if it is busy. IQ responses are retried instead, because the
+    /// requester would otherwise never get a response (RFC 6120 §8.2.3).
     fn offer(&mut self, stanzas: Vec<Stanza>, permit: Permit, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
@@ -267,7 +267,7 @@ impl SessionActor {
         self.answer(replies, ctx);
     }
 
-    /// Sends replies that the session generated itself, within the budget.
+    /// Sends replies that the session generated itself. Ends the session if they exceed its output limit.
     fn answer(&mut self, replies: Vec<Delivery>, ctx: &mut Context<Self>) {
         if self.budget.take(sizes(&replies)) {
             self.deliver(replies, ctx);
@@ -317,7 +317,7 @@ impl SessionActor {
         }
     }
 
-    /// Sends what the client needs now, and holds back the rest (XEP-0352).
+    /// Sends stanzas to the client, holding back unimportant ones while it is inactive (XEP-0352).
     fn deliver(&mut self, batch: Vec<Delivery>, ctx: &mut Context<Self>) {
         if self.gate.is_open() {
             return self.send(batch, ctx);
@@ -356,7 +356,7 @@ impl SessionActor {
         }
     }
 
-    /// Confirms delivered rows to the home, and retries if it is busy.
+    /// Confirms to the home that the client has received these stored messages. Retries if the home is busy.
     pub(crate) fn confirm(&mut self, rows: Vec<RowId>, ctx: &mut Context<Self>) {
         let Some(key) = self.session.key() else {
             return;
@@ -373,7 +373,7 @@ impl SessionActor {
     }
 }
 
-/// The bytes of stanzas, as a budget counts them.
+/// Total size of the stanzas, as counted against the session's output limit.
 pub(crate) fn sizes(batch: &[Delivery]) -> usize {
     batch.iter().map(|delivery| delivery.stanza.size()).sum()
 }
@@ -397,8 +397,8 @@ impl Handler<FromClient> for SessionActor {
             _ => false,
         };
         if batch.link != self.link || is_over {
-            // The client resends stanzas from a lost or replaced connection, and those after the final `<a/>`
-            // (XEP-0198 §4, §5).
+            // Drop stanzas that come from a lost or replaced connection, or after the final `<a/>`. They stay
+            // unacknowledged, so the client resends them (XEP-0198 §4, §5).
             return;
         }
         self.shared.metrics.received(&batch.stanzas);
@@ -481,7 +481,7 @@ impl Handler<Released> for SessionActor {
     type Result = ();
 
     fn handle(&mut self, _: Released, ctx: &mut Self::Context) {
-        // The home learns of a move before this node does, so a moving session must not end here.
+        // The home learns that a session has moved before this node does, so do not end a session that is in transit.
         if !self.late.is_empty() && !self.is_in_transit() {
             self.finish(Vec::new(), ctx);
         }

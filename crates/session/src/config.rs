@@ -57,11 +57,11 @@ pub struct Config {
     pub client_state: client_state::Config,
 }
 
-/// An invalid setting.
+/// A `[session]` setting whose value is out of range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
 pub struct ConfigError {
-    /// The key.
+    /// The name of the invalid setting.
     pub key: &'static str,
     /// The allowed range.
     pub allowed: &'static str,
@@ -88,7 +88,7 @@ impl Default for Config {
 }
 
 impl Config {
-    /// Checks the ranges that the types do not express.
+    /// Checks that the `[session]` settings are within their allowed ranges.
     ///
     /// # Errors
     /// The first value that is out of bounds.

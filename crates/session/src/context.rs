@@ -15,13 +15,13 @@ use crate::stream_management;
 
 /// Settings, metrics and services that all sessions of a node share.
 pub struct SessionContext {
-    /// Where sessions are bound.
+    /// The account homes, which bind sessions and route their stanzas.
     pub homes: Arc<dyn Homes>,
     /// Moves or saves sessions that leave this node, if that is possible.
     pub session_transfer: Option<Arc<dyn SessionTransfer>>,
-    /// The settings.
+    /// The current `[session]` settings.
     pub config: Settings<Config>,
-    /// The clock.
+    /// Time source for timeouts and delay stamps.
     pub clock: Clock,
     /// Stanza metrics.
     pub metrics: Arc<Metrics>,
@@ -58,7 +58,7 @@ impl SessionContext {
         })
     }
 
-    /// Applies reloaded settings. Whether resumption is offered stays as it was announced.
+    /// Applies reloaded settings. The stream features keep offering resumption, or not, as they did at startup.
     pub fn configure(&self, config: Config) {
         self.config.set(config.in_proportion());
     }

@@ -15,11 +15,11 @@ use crate::stream_management::{DetachedEnd, Failed, Reply, ResumeError, ResumeRe
 
 type Ctx = Context<SessionActor>;
 
-/// A session without a connection.
+/// State of a session that has lost its connection and waits for the client to resume.
 pub(crate) struct Detached {
     place: DetachedPermit,
     pub(crate) expiry: SpawnHandle,
-    /// Whether the home has been notified.
+    /// Whether the home has been notified that the session is detached.
     pub(crate) is_told: bool,
 }
 
@@ -50,7 +50,7 @@ impl SessionActor {
         has_place || self.defer_end(DetachedEnd::Full)
     }
 
-    /// Returns `bytes` to the quota of detached sessions.
+    /// Frees `bytes` in the node's limit on bytes queued for detached sessions.
     pub(crate) fn release_detached_bytes(&mut self, bytes: usize) {
         if let Some(place) = self.place() {
             place.give_back(bytes);
@@ -108,7 +108,7 @@ impl SessionActor {
         }
     }
 
-    /// Ends the detached session that was picked to make room, if any.
+    /// Ends the detached session, if any, that was picked for eviction because its account has too many.
     pub(crate) fn displace(displaced: Option<Addr<Self>>) {
         if displaced.is_some_and(|displaced| displaced.try_send(Displaced).is_err()) {
             tracing::debug!("the detached session to evict has already ended");
@@ -131,10 +131,10 @@ impl SessionActor {
         self.report_messages(waiting, ctx);
     }
 
-    /// Reports newly queued messages to the home.
+    /// Reports messages that were newly queued for a detached session to the home, for push notifications.
     pub(crate) fn report(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
         let detached = (self.managed.as_ref()).and_then(|managed| managed.detached.as_ref());
-        // A moving session reports them on its new node.
+        // Skip the report if the session is moving or not yet reported as detached. A later report covers the batch.
         if self.is_leaving() || detached.is_some_and(|detached| !detached.is_told) {
             return;
         }
@@ -145,7 +145,7 @@ impl SessionActor {
     }
 
     fn report_messages(&mut self, messages: Vec<Delivery>, ctx: &mut Ctx) {
-        // To the home, a report would mean that a session which is leaving stays.
+        // Do not report while the session is moving: the home would conclude that it stays on this node.
         let returns = self.is_leaving()
             || self
                 .managed
@@ -153,7 +153,8 @@ impl SessionActor {
                 .is_some_and(|managed| managed.takeover.is_some());
         let is_detached = matches!(self.attachment, Attachment::Detached);
         let (Some(key), true, false) = (self.session.key(), is_detached, returns) else {
-            // This may be the retry of a report that the home was too busy for. It is made again where the session ends up.
+            // This may be the retry of a report that the home was too busy for. Mark the session as unreported, so that
+            // the report is repeated on whichever node the session ends up.
             if let Some(detached) = self.managed.as_mut().and_then(|it| it.detached.as_mut()) {
                 detached.is_told = false;
             }
@@ -209,7 +210,7 @@ impl SessionActor {
         }
     }
 
-    /// The client resumes its stream on another connection (§5).
+    /// Resumes the session on the client's new connection, or refuses or defers the request (XEP-0198 §5).
     pub(crate) fn take_over(&mut self, takeover: Takeover, ctx: &mut Ctx) {
         let metrics = &self.shared.stream_management;
         let origin = takeover.origin;
@@ -238,7 +239,7 @@ impl SessionActor {
                 }
             }
             Err(ResumeError::Unsettled(_)) => {
-                // Close the old connection, and retry once its stanzas are settled.
+                // Close the old connection, and retry once the stanzas received on it are delivered, stored or bounced.
                 self.queue_takeover(takeover);
                 self.cut_off(Close::Conflict, ctx);
             }
@@ -268,7 +269,7 @@ impl SessionActor {
         }
     }
 
-    /// Attaches the new connection. If that has closed in the meantime, it reports so as usual.
+    /// Attaches the client's new connection. If that has closed in the meantime, a `ConnectionClosed` message follows.
     fn attach(&mut self, takeover: Takeover, reply: &Reply, ctx: &mut Ctx) {
         let (Some(managed), Some(key)) = (&mut self.managed, self.session.key()) else {
             return;
@@ -282,7 +283,7 @@ impl SessionActor {
         self.is_connection_closed = false;
         self.attachment = Attachment::Connected(takeover.connection);
         self.budget.set_away(false);
-        tracing::debug!(session = key.id.0, jid = %key.jid, "resumed");
+        tracing::debug!(session = key.id.0, jid = %key.jid, "session resumed on a new connection");
         self.tell(ToConnection::Resumed(Ok(Box::new(Resumed {
             claim: SessionClaim::new(ctx.address(), self.link),
             budget: Arc::clone(&self.budget),
@@ -301,7 +302,7 @@ impl SessionActor {
     }
 }
 
-/// Whether it triggers a push notification: a message, but not a copy.
+/// Whether the stanza can trigger a push notification: it is a message, and not a copy such as a carbon.
 fn is_message(delivery: &Delivery) -> bool {
     matches!(delivery.stanza.kind, Kind::Message(_)) && !delivery.custody.is_copy()
 }

@@ -6,7 +6,7 @@ use rookery_stanza::{Kind, MessageType};
 use crate::actor::SessionActor;
 
 impl SessionActor {
-    /// Drops the room messages, carbons and answers that the client has been sent before.
+    /// Drops the room messages, carbons and IQ responses that the client has been sent before.
     pub(crate) fn drop_duplicates(&mut self, batch: &mut Vec<Delivery>) {
         let shared = &self.shared;
         batch.retain(|it| {

@@ -27,7 +27,7 @@ pub(crate) struct UnsettledStanzas {
     deadline: Instant,
 }
 
-/// Sent to an ended session once its mailbox is drained.
+/// Message that an ended session sends to itself, to learn when its mailbox is drained.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 struct MailboxEmpty;
@@ -53,8 +53,8 @@ impl SessionActor {
         }
     }
 
-    /// Whether the stopping node will save this session. One that has just arrived from another node has not been
-    /// asked to leave yet.
+    /// Whether the stopping node will save this session. Needed for a session that has just arrived from another node,
+    /// which has not been asked to move yet.
     fn is_saved(&self) -> bool {
         let asked = self
             .shared
@@ -81,11 +81,11 @@ impl SessionActor {
         undelivered.extend(self.gate.open());
         undelivered.append(&mut self.late);
         self.late = undelivered;
-        // It comes when the mailbox is empty, and keeps the session alive until then.
+        // actix delivers this message once the mailbox is empty, and keeps the actor alive until then.
         ctx.notify(MailboxEmpty);
     }
 
-    /// Remembers the credit of a closed connection, if some of it is in use.
+    /// Starts tracking the stanzas of a closed connection that are still in flight, if there are any.
     pub(crate) fn note_unsettled(&mut self, credit: Option<&Arc<Credit>>) {
         if let Some(credit) = credit.filter(|it| it.in_flight().stanzas > 0) {
             self.unsettled = Some(Box::new(UnsettledStanzas {

@@ -20,19 +20,19 @@ pub struct ConnectionId(u32);
 pub struct BindParameters {
     /// The authenticated account.
     pub account: BareJid,
-    /// The resource, not yet prepared; `None` lets the server choose.
+    /// The requested resource, not yet normalised; `None` lets the server choose.
     pub resource: Option<String>,
     /// The `<enable/>` of a client that enables stream management inline with binding (XEP-0386). It takes effect once
     /// the resource is bound.
     pub enable: Option<Element>,
-    /// Further options of the bind.
+    /// Further bind options: connection time, client id, carbons and archive metadata.
     pub terms: BindParams,
 }
 
 /// The result of a successful bind.
 #[derive(Debug)]
 pub struct Bound {
-    /// Its full JID.
+    /// The full JID that was bound.
     pub jid: Jid,
     /// Inline results for the client (XEP-0386): archive metadata, and the reply to its `<enable/>`.
     pub outcomes: Vec<Element>,
@@ -42,18 +42,18 @@ pub struct Bound {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub enum ToConnection {
-    /// The result of the bind. Sent once.
+    /// The result of resource binding. Sent once per connection.
     Bound(Result<Box<Bound>, BindRefused>),
     /// The result of the resume request. Sent once.
     Resumed(Result<Box<Resumed>, NotResumed>),
     /// Stanzas for the client, in order.
     Deliver(Vec<Delivery>),
-    /// Stanzas for the client, in order, that the session keeps until they are acknowledged (XEP-0198 §4). The
-    /// connection does not report on them.
+    /// Stanzas for the client, in order, that the session retains until they are acknowledged (XEP-0198 §4). The
+    /// connection neither confirms nor returns them.
     Kept(Vec<Delivery>),
     /// A serialised element that the session generated, such as `<a/>`.
     Reply(Bytes),
-    /// Close the stream.
+    /// Close the client's stream for this reason.
     Close(Close),
     /// Close the stream with this error.
     Fail(Box<StreamError>),
@@ -64,21 +64,21 @@ pub enum ToConnection {
 /// A session that was resumed on a new connection (XEP-0198 §5).
 #[derive(Debug)]
 pub struct Resumed {
-    /// The session, which the connection has to take.
+    /// The claim through which the new connection attaches the session.
     pub claim: SessionClaim,
-    /// The budget that its unacknowledged stanzas count against.
+    /// The session's output limit, which its unacknowledged stanzas count against.
     pub budget: Arc<Budget>,
-    /// Its full JID.
+    /// The full JID of the resumed session.
     pub jid: Jid,
-    /// `<resumed/>`.
+    /// The `<resumed/>` element to send to the client.
     pub reply: Element,
 }
 
-/// A resumed session that its new connection has yet to take. Dropping it untaken reports a lost connection to the
-/// session.
+/// A resumed session that its new connection has yet to attach. If the claim is dropped instead, the session is
+/// notified that the connection was lost.
 #[derive(Debug)]
 pub struct SessionClaim {
-    /// `None` once it was taken.
+    /// The session's address; `None` once the connection has attached it.
     session: Option<Addr<SessionActor>>,
     link: ConnectionId,
 }
@@ -86,9 +86,9 @@ pub struct SessionClaim {
 /// Why a session was not resumed.
 #[derive(Debug)]
 pub enum NotResumed {
-    /// The client may bind a resource instead.
+    /// Resumption failed with this `<failed/>`. The client may bind a resource instead.
     Failed(Failed),
-    /// The client acknowledged more than it was sent (XEP-0198 §6), or must retry later.
+    /// End the stream with this error: the client acknowledged too many stanzas (XEP-0198 §6), or must retry later.
     Error(Box<StreamError>),
     /// The session has moved to another node; repeat this request to fetch it.
     Gone(Box<Resume>),
@@ -98,22 +98,22 @@ pub enum NotResumed {
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct FromClient {
-    /// The sending connection.
+    /// The connection that sent this batch.
     pub link: ConnectionId,
-    /// The stanzas.
+    /// The client's valid stanzas, in order.
     pub stanzas: Vec<Stanza>,
     /// Nonzas and rejected stanzas.
     pub asides: Vec<PositionedInput>,
-    /// The credit that the batch uses.
+    /// Counts the batch against the client's limit on in-flight stanzas until it is dropped.
     pub permit: Permit,
 }
 
 /// A nonza or rejected stanza, with its position in the batch.
 #[derive(Debug)]
 pub struct PositionedInput {
-    /// How many of the stanzas come before it.
+    /// Number of stanzas in the batch that precede this input.
     pub behind: usize,
-    /// The input.
+    /// The nonza or rejected stanza.
     pub what: ClientInput,
 }
 
@@ -122,36 +122,37 @@ pub struct PositionedInput {
 pub enum ClientInput {
     /// An element that is not a stanza.
     Nonza(Element),
-    /// A malformed or forbidden stanza, with its error reply if it gets one. It counts like any other (XEP-0198 §4).
+    /// A malformed or forbidden stanza, with its error reply if it gets one. Stream management counts it like a valid
+    /// stanza (XEP-0198 §4).
     Fault(Option<Box<Stanza>>),
 }
 
-/// From the connection: these rows of the account's log were written to the socket.
+/// Notifies the session that its connection has written these stored messages to the socket.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct RowsWritten(pub Vec<RowId>);
 
-/// From the connection: it has closed, and returns the stanzas that it did not write. Stanzas that reach it later are
-/// returned in a further message.
+/// Notifies the session that its connection has closed, and returns the unwritten stanzas. Stanzas that reach the
+/// connection later are returned in a further message.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct ConnectionClosed {
-    /// The sending connection.
+    /// The connection that has closed.
     pub link: ConnectionId,
     /// The undelivered stanzas, in order.
     pub undelivered: Vec<Delivery>,
     /// Whether either side closed the stream, as opposed to losing the connection. Then the session cannot be resumed
     /// (XEP-0198 §7).
     pub finished: bool,
-    /// The connection's credit, which shows whether stanzas from the client are still in flight.
+    /// The connection's count of in-flight stanzas, which shows whether any from the client are still being processed.
     pub credit: Option<Arc<Credit>>,
 }
 
-/// From a new connection: its client is authorised to resume the session, and asks to.
+/// A new connection's request to resume the session. Its client is already authorised to do so.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub struct Takeover {
-    /// The connection.
+    /// The new connection, which receives the result.
     pub connection: Recipient<ToConnection>,
     /// The client's `<resume/>`.
     pub request: Resume,
@@ -164,7 +165,7 @@ pub struct Takeover {
 // === impl ConnectionId ===
 
 impl ConnectionId {
-    /// The connection after this one.
+    /// The id for the session's next connection.
     pub(crate) fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
@@ -197,7 +198,7 @@ impl Drop for SessionClaim {
             finished: false,
             credit: None,
         };
-        // An unused address always has room in the mailbox (actix grants each sender one slot).
+        // actix reserves a mailbox slot for each sender, so this fails only if the session has ended.
         if session.try_send(closed).is_err() {
             tracing::debug!("a resumed session ended before its connection took it");
         }

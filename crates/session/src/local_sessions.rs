@@ -24,7 +24,8 @@ use crate::state::Session;
 use crate::stream_management::{DetachedEnd, Requester, SmId};
 use crate::transfer::Leave;
 
-/// Time for a client to resume a session that has just moved here. Only then is the home notified that it is detached.
+/// Time for a client to resume a session that has just moved to this node. Only after that is the home notified that
+/// the session is detached.
 const RESUME_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// All sessions of a node. Cheap to clone.
@@ -98,7 +99,7 @@ impl LocalSessions for NodeSessions {
 // === impl SessionActor ===
 
 impl SessionActor {
-    /// Restores a session from another node on this arbiter, as a detached session.
+    /// Restores a session from another node on this worker thread, as a detached session.
     fn revive(mut saved: SavedSession, shared: &Arc<SessionContext>) -> Arc<dyn SessionPort> {
         let queued = shared.metrics.shared.queued.clone();
         let budget = Arc::new(Budget::new(shared.config.get().max_outgoing_bytes, queued));

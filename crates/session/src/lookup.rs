@@ -18,11 +18,11 @@ use crate::stream_management::{Failed, Origin, Requester, ResumeResult, SmId};
 /// How long to wait for a session after another node has sent it.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Where a session is.
+/// The location of a session that a client wants to resume.
 pub enum SessionLocation {
-    /// On this node.
+    /// The session is on this node.
     Here(Addr<SessionActor>),
-    /// Possibly on another node. The future fetches the session, or yields the error for the client.
+    /// The session may be on another node. The future fetches it, or yields the error for the client.
     Elsewhere(BoxFuture<'static, Result<Addr<SessionActor>, NotResumed>>),
 }
 
@@ -32,7 +32,7 @@ impl SessionContext {
     /// Finds the session whose stream a client wants to resume.
     ///
     /// # Errors
-    /// The `<failed/>` for the client.
+    /// Returns the `<failed/>` to send to the client.
     pub fn find(&self, asker: Requester<'_>, id: &SmId) -> Result<SessionLocation, Failed> {
         if let Some(session) = self.resumable.find(asker, id)? {
             return Ok(SessionLocation::Here(session));
@@ -53,7 +53,7 @@ impl SessionContext {
         let coming = async move {
             let fetched = tokio::select! {
                 biased;
-                // A stopping node has sent it here unasked.
+                // A stopping node has already sent the session here on its own initiative.
                 Some(session) = expected.session() => Ok(session),
                 fetched = session_transfer.fetch(&account, id.as_str()) => match fetched {
                     Ok(()) => {
@@ -66,7 +66,7 @@ impl SessionContext {
             fetched.map_err(|error| {
                 tracing::debug!(%account, %error, "cannot fetch the session from another node");
                 let (origin, how, handled) = match error {
-                    // No node has it.
+                    // No node has the session.
                     MoveError::Unknown => (Origin::SameNode, ResumeResult::NotFound, None),
                     MoveError::Over(handled) => {
                         (Origin::OtherNode, ResumeResult::Expired, Some(handled))

@@ -1,4 +1,4 @@
-//! XEP-0198 in the session actor: carries out the core's effects and runs its timers.
+//! XEP-0198 in the session actor: executes the actions of the stream management state machine and runs its timers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -25,24 +25,25 @@ use crate::transfer::Transfer;
 
 type Ctx = Context<SessionActor>;
 
-/// How long the reply to `<r/>` waits for the client's latest stanzas to settle. Longer than a typical disk write.
+/// How long the reply to `<r/>` waits for the client's latest stanzas to be delivered, stored or bounced. Longer than a
+/// typical disk write.
 const ACK_DELAY: Duration = Duration::from_millis(100);
 
-/// Stream management of a session.
+/// A session's stream management state machine, with its timers and any resumption or move in progress.
 pub(crate) struct Managed {
     pub(crate) core: StreamManagement,
-    /// Reports which of the client's stanzas are settled.
+    /// Reports which of the client's stanzas have been delivered, stored or bounced.
     settlements: Arc<Settlements>,
     settling: SpawnHandle,
-    /// The timer for the core's next deadline, if there is one.
+    /// The timer for stream management's next deadline, if there is one.
     timer: Option<(Instant, SpawnHandle)>,
     /// Whether the timer for a delayed reply to `<r/>` is running.
     is_asked: bool,
-    /// Set while the connection is lost.
+    /// Set while the session has no connection and waits for the client to resume.
     pub(crate) detached: Option<Detached>,
     /// Set while the session moves to another node.
     pub(crate) leaving: Option<Transfer>,
-    /// A resume request that waits for the old connection's stanzas to settle.
+    /// A resume request that waits until the old connection's stanzas are delivered, stored or bounced.
     pub(crate) takeover: Option<Takeover>,
     pub(crate) room_push: RoomPush,
     mode: Gauge,
@@ -133,7 +134,7 @@ impl SessionActor {
         reply.unwrap_or_else(refused).to_element()
     }
 
-    /// The client enables stream management (§3).
+    /// Handles the client's `<enable/>` (XEP-0198 §3).
     fn enable(&mut self, enable: Enable, account: BareJid, ctx: &mut Ctx) -> Vec<Effect> {
         let shared = &self.shared;
         let config = shared.config.get();
@@ -195,7 +196,7 @@ impl SessionActor {
         self.tell(ToConnection::Reply(bytes));
     }
 
-    /// Releases acknowledged stanzas, and confirms their rows to the home.
+    /// Frees the stanzas that the client acknowledged, and confirms the stored messages among them to the home.
     pub(crate) fn acknowledged(&mut self, stanzas: &[Unacknowledged], ctx: &mut Ctx) {
         let sizes = stanzas.iter().map(|one| one.delivery.stanza.size());
         self.budget.give_back(sizes.sum());
@@ -210,7 +211,7 @@ impl SessionActor {
         }
     }
 
-    /// Numbers stanzas of the client, which are settled when `permit` is dropped.
+    /// Assigns stream management numbers to the client's stanzas. They count as handled once `permit` is dropped.
     pub(crate) fn number(&mut self, count: usize, permit: Permit) -> Permit {
         let Some(managed) = &mut self.managed else {
             return permit;
@@ -225,7 +226,7 @@ impl SessionActor {
         }
     }
 
-    /// Counts a stanza that the connection has already rejected as received and settled.
+    /// Counts a stanza that the connection has already rejected as received and handled (XEP-0198 §4).
     pub(crate) fn count_fault(&mut self) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -236,7 +237,7 @@ impl SessionActor {
         }
     }
 
-    /// Sends stanzas, and keeps them until the client has acknowledged them. Without a connection they wait.
+    /// Sends stanzas, and retains them until the client acknowledges them. A detached session only queues them.
     pub(crate) fn keep(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -262,7 +263,7 @@ impl SessionActor {
     fn end_for_queue_limit(&mut self, ctx: &mut Ctx) {
         self.shared.stream_management.queue_limit.increment();
         let error = StreamError::new(StreamCondition::PolicyViolation)
-            .with_text("you do not acknowledge what is sent to you");
+            .with_text("too many stanzas sent to this client are unacknowledged");
         self.end(ToConnection::Fail(Box::new(error)), ctx);
     }
 
@@ -275,7 +276,7 @@ impl SessionActor {
         }
     }
 
-    /// Arms the single timer for the core's next deadline, or cancels it if there is none.
+    /// Arms the single timer for stream management's next deadline, or cancels it if there is none.
     pub(crate) fn set_timer(&mut self, ctx: &mut Ctx) {
         let Some(managed) = &mut self.managed else {
             return;
@@ -285,7 +286,7 @@ impl SessionActor {
             _ => None,
         };
         match (&managed.timer, deadline) {
-            // An early timer is simply set again, which is cheaper than moving it for each stanza.
+            // Let the timer fire early and set it again then. That is cheaper than moving it for each stanza.
             (Some((at, _)), Some(deadline)) if *at <= deadline => {}
             (_, Some(deadline)) => {
                 let left = deadline.saturating_duration_since(self.shared.clock.now());
@@ -314,7 +315,7 @@ impl SessionActor {
             TimerAction::Silent => {
                 tracing::debug!(
                     session = self.session.id().0,
-                    "acknowledgement request timed out"
+                    "acknowledgement request timed out; closing the connection"
                 );
                 self.shared.stream_management.silent.increment();
                 self.tell(ToConnection::Abandon);
@@ -324,7 +325,7 @@ impl SessionActor {
         self.set_timer(ctx);
     }
 
-    /// Sends stanzas that are already queued, followed by `<r/>` if one is due.
+    /// Sends stanzas that are already in the unacknowledged queue, followed by `<r/>` if one is due.
     pub(crate) fn pass_on(&mut self, batch: Vec<Delivery>, ctx: &mut Ctx) {
         let now = self.shared.clock.now();
         let managed = self.managed.as_mut();
@@ -338,7 +339,7 @@ impl SessionActor {
         }
     }
 
-    /// Cancels the timers and tasks of stream management, and returns its core.
+    /// Cancels the timers and tasks of stream management, and returns its state machine.
     pub(crate) fn release(managed: Managed, ctx: &mut Ctx) -> StreamManagement {
         let Managed {
             core,
@@ -388,8 +389,8 @@ impl SessionActor {
     }
 }
 
-/// Prepares a stanza for rerouting: a message gets a delay stamp with its first send time (§4). The log stamps its own
-/// rows.
+/// Prepares a stanza for rerouting: a message gets a delay stamp with its first send time (XEP-0198 §4). Stored
+/// messages are skipped, because they get their stamp from the message log.
 fn returned(
     Unacknowledged { mut delivery, sent }: Unacknowledged,
     bound: Option<&Jid>,
@@ -417,7 +418,7 @@ fn new_id() -> Option<SmId> {
     }
 }
 
-/// Numbers of stanzas that are settled.
+/// Stream management numbers of the client's stanzas that have been delivered, stored or bounced.
 #[derive(Debug)]
 struct Settled(Vec<Range<u64>>);
 

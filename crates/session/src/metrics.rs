@@ -12,9 +12,9 @@ use rookery_telemetry::{
 label! {
     /// Direction of a stanza, as seen from the server.
     pub enum Direction("direction") {
-        /// From the client.
+        /// The stanza was received from the client.
         In = "in",
-        /// To the client.
+        /// The stanza was sent to the client.
         Out = "out",
     }
 }
@@ -22,13 +22,13 @@ label! {
 label! {
     /// The kind of peer that a stanza is exchanged with.
     pub(crate) enum Origin("origin") {
-        /// A client.
+        /// The peer is a client.
         Client = "c2s",
     }
 }
 
 label! {
-    /// The limit that was reached.
+    /// The rate or queue limit that a session reached, as a metric label.
     pub enum Limiter("limiter") {
         /// A client does not read what is sent to it.
         OutgoingBytes = "outgoing_bytes",
@@ -55,7 +55,7 @@ pub(crate) struct Traffic {
     kind: Kind,
 }
 
-/// All kinds with their types, in the order of [`index`].
+/// Every combination of stanza kind and type, in the order of [`index`].
 const KINDS: [Kind; 17] = [
     Kind::Message(MessageType::Normal),
     Kind::Message(MessageType::Chat),
@@ -76,7 +76,7 @@ const KINDS: [Kind; 17] = [
     Kind::Iq(IqType::Error),
 ];
 
-/// The metrics of this crate. All sessions share them.
+/// Stanza and rate-limit metrics, which all sessions share.
 #[derive(Debug)]
 pub struct Metrics {
     stanzas: Family<Counter, Traffic>,
@@ -85,7 +85,7 @@ pub struct Metrics {
     pub limited: CounterFamily<Limiter>,
     /// Stanzas with a forged `from`.
     pub spoofed: Counter,
-    /// Duplicates that were dropped.
+    /// Duplicate stanzas that were dropped instead of being sent to a client.
     pub repeated: Counter,
     /// Metrics shared with other crates.
     pub shared: rookery_delivery::Metrics,
@@ -120,12 +120,12 @@ impl Metrics {
         })
     }
 
-    /// Counts what a client sent.
+    /// Counts stanzas received from a client.
     pub(crate) fn received(&self, batch: &[Stanza]) {
         self.count(Direction::In, batch, |stanza| stanza);
     }
 
-    /// Counts what is handed to the client's connection.
+    /// Counts stanzas passed to a client's connection, and records their delivery latency.
     pub fn delivered(&self, batch: &[Delivery]) {
         self.count(Direction::Out, batch, |delivery| &delivery.stanza);
         let now = || self.clock.now().into_std();

@@ -1,4 +1,4 @@
-//! The port through which a home delivers to a session.
+//! The handle through which an account's home delivers stanzas to a session.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,14 +13,14 @@ use crate::actor::{Deliver, End, Released, SessionActor};
 use crate::metrics::{Limiter, Metrics};
 use crate::transfer::Suspended;
 
-/// Takes deliveries for one session within its budget.
+/// The home's handle to one session. It accepts stanzas as long as they fit the session's output limit.
 pub struct Port {
-    // One long-lived address: actix grants every clone a place beyond the mailbox's capacity.
+    // Reuse one address: actix gives every clone an extra mailbox slot, so cloning would bypass the capacity.
     session: Addr<SessionActor>,
     budget: Arc<Budget>,
     metrics: Arc<Metrics>,
     closing: AtomicBool,
-    /// Once a batch was refused, all later ones are: they would overtake it.
+    /// Whether a batch was refused. All later batches are then refused too, so that none is delivered out of order.
     is_overrun: AtomicBool,
 }
 
@@ -41,7 +41,7 @@ impl Port {
         }
     }
 
-    /// Ends a session that has missed a batch, also one that was closed before in order to be saved.
+    /// Ends a session that had to refuse a batch, even if it was already asked to close so that it can be saved.
     fn overrun(&self) {
         if !self.is_overrun.swap(true, Ordering::Relaxed) {
             self.closing.store(false, Ordering::Relaxed);
@@ -87,14 +87,14 @@ impl SessionPort for Port {
         if self.closing.swap(true, Ordering::Relaxed) {
             return;
         }
-        // A fresh clone has a place in any mailbox.
+        // actix reserves a mailbox slot for each sender, so a fresh clone of the address can always send.
         if self.session.clone().try_send(End(reason)).is_err() {
             tracing::debug!(?reason, "the session to close has already ended");
         }
     }
 
     fn suspended(&self, state: Bytes) {
-        // The mailbox keeps this behind earlier deliveries.
+        // The mailbox is FIFO, so the session gets this message after all earlier deliveries.
         if self.session.clone().try_send(Suspended(state)).is_err() {
             tracing::debug!("the session to move has already ended");
         }
@@ -111,10 +111,10 @@ impl SessionPort for Port {
 
 impl Drop for Port {
     fn drop(&mut self) {
-        // A fresh clone always has a place in the mailbox (actix grants each sender one), so only a
-        // session that has ended can refuse, and that one has nothing left to give back.
+        // actix reserves a mailbox slot for each sender, so this fails only if the session has ended. It then has no
+        // stanzas left to return to the home.
         if self.session.clone().try_send(Released).is_err() {
-            tracing::trace!("the session ended before its port");
+            tracing::trace!("the session had already ended when its home released it");
         }
     }
 }

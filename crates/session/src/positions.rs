@@ -1,20 +1,22 @@
-//! The newest row delivered to a session from each log: its account's, and those of this server's rooms.
+//! Tracks the newest stored message delivered to a session from its account and from each of this server's rooms.
 //!
-//! After a crash the next home resends what may not have arrived. Rows come in order, so whatever is not newer is a duplicate.
+//! After a crash, the next home resends messages that may not have arrived. Stored messages come in order, so one that
+//! is not newer than the tracked position is a duplicate.
 
 use rookery_delivery::{Custody, Delivery, RoomPositions};
 use rookery_stanza::RowId;
 
-/// The positions of one session.
+/// The newest stored messages that one session has received, for detecting duplicates.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPositions {
-    /// The newest message or carbon.
+    /// Id of the newest message or carbon that was delivered from the account's message log.
     pub(crate) account: Option<RowId>,
     pub(crate) rooms: RoomPositions,
 }
 
 impl LogPositions {
-    /// Notes a delivery, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this server.
+    /// Records a delivery, and returns whether it is a duplicate. `has_rooms` says whether a domain has rooms of this
+    /// server.
     pub(crate) fn is_duplicate(
         &mut self,
         delivery: &Delivery,
@@ -22,7 +24,8 @@ impl LogPositions {
     ) -> bool {
         match delivery.custody {
             Custody::RepeatedCopy(row) if self.account >= Some(row) => true,
-            // Other deliveries of older rows are due: another session has returned them, or offline messages have overtaken them.
+            // An older message is otherwise no duplicate: another session may have returned it undelivered, or offline
+            // messages may have overtaken it.
             Custody::Log(row) | Custody::Copy(Some(row)) | Custody::RepeatedCopy(row) => {
                 self.account = self.account.max(Some(row));
                 false

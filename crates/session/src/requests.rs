@@ -7,26 +7,28 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use rookery_stanza::{Jid, Kind, Stanza};
 
-/// How many requests are remembered. An answer to an older one is always delivered.
+/// Number of IQ requests that are remembered. A response to an older request is always delivered.
 const MAX_REQUESTS: usize = 64;
 
-/// The requests of one session, oldest first.
+/// The latest IQ requests of one session's client, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecentRequests {
     latest: VecDeque<Request>,
-    /// How many were forgotten before their answers came. As many unexpected answers pass: the client may reuse ids.
+    /// Number of requests that were evicted while unanswered. That many unmatched responses are let through, because
+    /// the client may reuse ids and they could look like duplicates.
     forgotten: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Request {
-    /// A hash of the id.
+    /// Hash of the IQ request's id.
     id: u32,
-    /// A hash of the address that answered; 0 until then. A stranger who guesses the id does not suppress the real answer.
+    /// Hash of the responder's JID, or 0 while unanswered. Recorded so that a stranger who guesses the id cannot
+    /// suppress the real response.
     answered_by: u32,
 }
 
-/// A hash other than 0.
+/// Hashes an id or JID to a non-zero value, because 0 marks an unanswered request.
 fn hash(text: Option<&str>) -> u32 {
     let mut hasher = DefaultHasher::new();
     text.hash(&mut hasher);
@@ -36,7 +38,7 @@ fn hash(text: Option<&str>) -> u32 {
 // === impl RecentRequests ===
 
 impl RecentRequests {
-    /// Notes a stanza of the client, if it is a request.
+    /// Records a stanza from the client if it is an IQ request.
     pub(crate) fn sent(&mut self, stanza: &Stanza) {
         if stanza.is_request() {
             if self.latest.len() >= MAX_REQUESTS {
@@ -51,12 +53,12 @@ impl RecentRequests {
         }
     }
 
-    /// Notes a stanza for the client, and returns whether it is a second answer.
+    /// Records a stanza for the client, and returns whether it is a second response to the same IQ request.
     pub(crate) fn is_duplicate(&mut self, stanza: &Stanza) -> bool {
         if !matches!(stanza.kind, Kind::Iq(kind) if !kind.is_request()) {
             return false;
         }
-        // No sender stands for the client's own account (RFC 6120 §8.1.2.1).
+        // A response without `from` comes from the client's own account (RFC 6120 §8.1.2.1).
         let account = stanza.to.as_ref().map(Jid::bare_str);
         let answered_by = hash(stanza.from.as_ref().map(Jid::as_str).or(account));
         let id = hash(stanza.id.as_deref());
@@ -72,7 +74,7 @@ impl RecentRequests {
         self.latest.contains(&Request { id, answered_by })
     }
 
-    /// The form in which they are saved: two numbers for each, then the number of forgotten ones unless that is 0.
+    /// Serialises the requests for a saved session: two hashes each, then the count of evicted requests unless it is 0.
     pub(crate) fn to_numbers(&self) -> Vec<u32> {
         let latest = self.latest.iter().flat_map(|it| [it.id, it.answered_by]);
         let forgotten = Some(self.forgotten).filter(|it| *it > 0);

@@ -24,7 +24,7 @@ const MAX_ENDED_STREAMS: usize = 10_000;
 /// How long an ended stream is remembered.
 const ENDED_STREAM_LIFETIME: Duration = Duration::from_secs(3600);
 
-/// All streams of a node that can be resumed. There are at most as many as sessions.
+/// Registry of a node's resumable streams (XEP-0198). Each session has at most one.
 pub struct ResumableStreams {
     known: Mutex<StreamIndex>,
     /// Bytes queued for all detached sessions.
@@ -43,11 +43,11 @@ struct StreamIndex {
     /// Detached streams by account, oldest first.
     detached: HashMap<BareJid, VecDeque<SmId>>,
     detached_count: usize,
-    /// Waiters for streams that are moving here from other nodes.
+    /// Connections that wait for a stream to arrive from another node, by stream id.
     expected: HashMap<SmId, Vec<oneshot::Sender<Addr<SessionActor>>>>,
 }
 
-/// A wait for a stream that is moving here from another node.
+/// Waits for a resumable stream to arrive from another node.
 #[derive(Debug)]
 pub(crate) struct ExpectedStream {
     all: Arc<ResumableStreams>,
@@ -57,16 +57,16 @@ pub(crate) struct ExpectedStream {
 
 struct Stream {
     account: BareJid,
-    /// Since when it is on this node.
+    /// When the stream was registered on this node.
     since: Instant,
-    /// Its registration order.
+    /// Sequence number of the stream's registration, for listing streams oldest first.
     number: u64,
     state: State,
 }
 
 enum State {
     Open(Addr<SessionActor>),
-    /// How many stanzas of the client were handled.
+    /// The stream has ended, after the server handled this many of the client's stanzas.
     Over(u32),
 }
 
@@ -99,7 +99,7 @@ impl ResumableStreams {
     /// The session whose stream `asker` wants to resume; `None` when no session of this node ever had that stream.
     ///
     /// # Errors
-    /// The `<failed/>` for the client.
+    /// Returns the `<failed/>` to send to the client.
     pub(crate) fn find(
         &self,
         asker: Requester<'_>,
@@ -191,8 +191,8 @@ impl ResumableStreams {
         known.forget(now);
     }
 
-    /// Reserves room for a detached session with `bytes` queued. Returns its permit, and the account's oldest detached
-    /// session if that must end.
+    /// Reserves room for a detached session with `bytes` queued. Returns the reservation, and the account's oldest
+    /// detached session if that must be evicted.
     pub(crate) fn detach(
         self: &Arc<Self>,
         account: BareJid,
@@ -315,14 +315,14 @@ impl Stream {
 // === impl DetachedPermit ===
 
 impl DetachedPermit {
-    /// Reserves `bytes` more.
+    /// Reserves `bytes` more in the node's limit on bytes queued for detached sessions.
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), LimitReached> {
         self.all.take_bytes(bytes)?;
         self.bytes += bytes;
         Ok(())
     }
 
-    /// Releases `bytes`.
+    /// Frees `bytes` in the node's limit on bytes queued for detached sessions.
     pub(crate) fn give_back(&mut self, bytes: usize) {
         let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;

@@ -9,7 +9,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use rookery_stanza::Stanza;
 use rookery_stanza::payload::stanza_id::StanzaId;
 
-/// Number of remembered messages. A room recovers within seconds.
+/// Number of room messages remembered for duplicate detection. Few suffice: a room recovers from a crash in seconds.
 const MAX_MESSAGES: usize = 128;
 
 /// The latest room messages sent to a client, as hashes of sender and id.

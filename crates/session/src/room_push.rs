@@ -1,12 +1,12 @@
-//! Recognises sessions that rely on push notifications for room messages. They stay resumable for longer, because a room sends
-//! nothing to a session that has ended.
+//! Recognises sessions that rely on push notifications for room messages. They stay resumable for longer, because a
+//! room sends nothing to a session that has ended.
 
 use rookery_stanza::{IqType, Kind, PresenceType, Stanza};
 
 const PUSH: &str = "urn:xmpp:push:0";
 const MUC: &str = "http://jabber.org/protocol/muc";
 
-/// The requests that a client has sent so far.
+/// Tracks whether a client has both enabled push notifications and joined a room.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RoomPush {
     has_enabled_push: bool,
@@ -16,7 +16,7 @@ pub(crate) struct RoomPush {
 // === impl RoomPush ===
 
 impl RoomPush {
-    /// Notes a stanza of the client. Returns true if the session now relies on push for a room.
+    /// Inspects a stanza from the client. Returns true if the session now relies on push notifications for a room.
     pub(crate) fn observe(&mut self, stanza: &Stanza) -> bool {
         match stanza.kind {
             Kind::Iq(IqType::Set) if stanza.has("enable", PUSH) => self.has_enabled_push = true,

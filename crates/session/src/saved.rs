@@ -16,22 +16,22 @@ use crate::stream_management::{StreamManagement, Unacknowledged, UnacknowledgedM
 /// The saved state of a detached session that has no stanzas in flight.
 #[derive(Debug)]
 pub struct SavedSession {
-    /// Its full JID and session id.
+    /// The session's full JID and id.
     pub key: SessionKey,
     /// Stream management state: counters, unacknowledged stanzas and expiry.
     pub management: StreamManagement,
     /// The stanzas held for an inactive client (XEP-0352), in order; `None` if the client is active.
     pub inactive: Option<Vec<Delivery>>,
-    /// Whether its home knows that it is detached.
+    /// Whether the home has been notified that the session is detached.
     pub is_away: bool,
-    /// Whether it must end on arrival, because it was closed during the move.
+    /// Whether the session must end on arrival, because it was closed during the move.
     pub is_over: bool,
-    /// The home's state for it ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty if saved
-    /// by an older version.
+    /// The home's state for this session ([`SessionPort::suspended`](rookery_delivery::SessionPort::suspended)); empty
+    /// if saved by an older version.
     pub state: Bytes,
-    /// The newest rows that were delivered to it.
+    /// The newest stored messages that were delivered to the session, for dropping duplicates.
     pub positions: LogPositions,
-    /// The latest requests of its client.
+    /// The client's latest IQ requests, for dropping duplicate responses.
     pub requests: RecentRequests,
     /// The latest room messages, for dropping duplicates.
     pub repeats: Option<Box<RecentRoomMessages>>,
@@ -43,7 +43,7 @@ struct SavedSessionMessage {
     jid: String,
     #[prost(fixed64, tag = "2")]
     session: u64,
-    /// A record of its own, with its own version.
+    /// The stream management state, encoded as a separately versioned record.
     #[prost(bytes = "vec", tag = "3")]
     management: Vec<u8>,
     #[prost(message, optional, tag = "4")]
@@ -64,7 +64,7 @@ struct SavedSessionMessage {
 
 #[derive(Clone, PartialEq, Message)]
 struct PositionMessage {
-    /// Empty for the log of the account.
+    /// The JID of the room, or empty for the position in the account's own message log.
     #[prost(string, tag = "1")]
     room: String,
     #[prost(fixed64, tag = "2")]
@@ -100,7 +100,7 @@ fn read_positions(messages: Vec<PositionMessage>) -> LogPositions {
 
 #[derive(Clone, PartialEq, Message)]
 struct InactiveMessage {
-    /// These were never sent, so their send time is 0.
+    /// Stanzas held back from an inactive client. They were never sent, so their send time is 0.
     #[prost(message, repeated, tag = "1")]
     waiting: Vec<UnacknowledgedMessage>,
 }
@@ -166,7 +166,7 @@ impl Record for SavedSession {
 }
 
 impl SavedSession {
-    /// The rows of its account's log that its client has not confirmed.
+    /// Ids of the session's stored messages that its client has not confirmed.
     pub(crate) fn rows(&self) -> Vec<RowId> {
         let sent = self.management.unacknowledged().map(|one| &one.delivery);
         let waiting = self.inactive.iter().flatten();

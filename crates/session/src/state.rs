@@ -3,7 +3,7 @@
 use rookery_delivery::{SessionId, SessionKey};
 use rookery_stanza::{Jid, Kind, PresenceType, Stanza};
 
-/// A session's state. It knows no clock, no connection and no home.
+/// A session's id and bound JID, independent of its clock, connection and home.
 #[derive(Debug)]
 pub struct Session {
     id: SessionId,
@@ -11,12 +11,12 @@ pub struct Session {
     bound: Option<Jid>,
 }
 
-/// A stanza as it leaves the session towards the home of the account.
+/// A client's stanza whose `from` the server has set, ready for the account's home.
 #[derive(Debug)]
 pub struct Outbound {
-    /// The stanza with its true sender.
+    /// The stanza, with the session's JID as `from`.
     pub stanza: Stanza,
-    /// Whether the client had named another sender.
+    /// Whether the client had put another account's JID in `from`.
     pub spoofed: bool,
 }
 
@@ -28,7 +28,7 @@ impl Session {
         Self { id, bound: None }
     }
 
-    /// The home has bound `jid` to this session.
+    /// Records that the home has bound the full JID `jid` to this session.
     pub fn bind(&mut self, jid: Jid) {
         self.bound = Some(jid);
     }
@@ -38,7 +38,7 @@ impl Session {
         self.id
     }
 
-    /// The binding, once there is one.
+    /// The session's full JID and id; `None` until a resource is bound.
     pub fn key(&self) -> Option<SessionKey> {
         Some(SessionKey {
             jid: self.bound.clone()?,
@@ -46,8 +46,8 @@ impl Session {
         })
     }
 
-    /// Stamps a stanza of the client with its true sender (RFC 6120 §8.1.2.1). `None` before the session is
-    /// bound.
+    /// Sets the `from` of a client's stanza to the session's JID (RFC 6120 §8.1.2.1). Returns `None` before the session
+    /// is bound.
     pub fn stamp(&self, mut stanza: Stanza) -> Option<Outbound> {
         let bound = self.bound.as_ref()?;
         let spoofed = stanza
@@ -59,7 +59,8 @@ impl Session {
     }
 }
 
-/// The full JID; the bare JID for stanzas that manage subscriptions (RFC 6120 §8.1.2.1, RFC 6121 §3).
+/// The `from` for a client's stanza: the bare JID for subscription stanzas, otherwise the full JID (RFC 6120 §8.1.2.1,
+/// RFC 6121 §3).
 fn sender(bound: &Jid, kind: Kind) -> Jid {
     match kind {
         Kind::Presence(

@@ -20,7 +20,7 @@ type Ctx = Context<SessionActor>;
 /// Timeout for the home to suspend deliveries. Longer than the store's timeout for the home's pending work.
 const SUSPEND_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The state of a move in progress.
+/// The state of a session's move to another node.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     to: NodeId,
@@ -33,9 +33,9 @@ pub(crate) struct Transfer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum TransferStage {
-    /// Waiting for the connection to close and for the client's stanzas to settle.
+    /// Waiting for the connection to close, and for the client's stanzas to be delivered, stored or bounced.
     Settling,
-    /// Waiting until the transfer is ready.
+    /// Waiting for the cluster's transfer service to report that the session can be sent.
     Waiting,
     /// Waiting for the home to suspend deliveries.
     Suspending,
@@ -115,12 +115,13 @@ impl SessionActor {
                 managed.leaving = Some(leaving);
                 self.continue_transfer(ctx);
             }
-            // The limits of detached sessions were reached, so it has ended.
+            // The move was refused, or the session has just ended because the limits on detached sessions were reached.
             (refusal, _) => leaving.answer(Err(refusal.unwrap_or(MoveError::Unknown))),
         }
     }
 
-    /// Continues the move once the connection is closed and the client's stanzas are settled.
+    /// Continues the session's move once its connection is closed and the client's stanzas are delivered, stored or
+    /// bounced.
     pub(crate) fn continue_transfer(&mut self, ctx: &mut Ctx) {
         let key = self.session.key();
         let (is_connection_closed, session_transfer) = (
@@ -175,13 +176,13 @@ impl SessionActor {
         let (Some(TransferStage::Suspending), Some(key)) = (stage, self.session.key()) else {
             return;
         };
-        // Wait for pending confirmations, or the next home would deliver those rows again.
+        // Wait for pending delivery confirmations, or the next home would deliver those stored messages again.
         if self.retried_confirmations > 0 || self.shared.homes.suspend(&key).is_err() {
             ctx.run_later(RETRY_INTERVAL, Self::suspend);
         }
     }
 
-    /// Serialises and sends the session. The move can still fail.
+    /// Serialises the session and sends it to the target node. The move can still fail.
     fn go(&mut self, state: Bytes, ctx: &mut Ctx) {
         let (key, session_transfer) = (self.session.key(), self.shared.session_transfer.clone());
         let Some(managed) = &mut self.managed else {
@@ -235,7 +236,7 @@ impl SessionActor {
         })
     }
 
-    /// Whether a move is in progress.
+    /// Whether the session is moving to another node.
     pub(crate) fn is_leaving(&self) -> bool {
         let managed = self.managed.as_ref();
         managed.is_some_and(|managed| managed.leaving.is_some())
@@ -249,7 +250,7 @@ impl SessionActor {
         }
     }
 
-    /// Ends a session that has waited to be saved, and cannot be.
+    /// Ends a session that was waiting to be saved or moved, after that turned out to be impossible.
     fn not_saved(&mut self, to: NodeId, ctx: &mut Ctx) {
         if self
             .leaving()

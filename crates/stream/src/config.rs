@@ -6,7 +6,7 @@ use rookery_xml::Limits;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// RFC 6120 §13.12, rule 4: no server may accept less than this.
+/// The lowest allowed stanza size limit, in bytes: every server must accept this much (RFC 6120 §13.12, rule 4).
 const MIN_STANZA_LIMIT: usize = 10_000;
 
 /// Upper bound for all timeouts: one day, in seconds.
@@ -141,7 +141,7 @@ impl Config {
             "keepalive_seconds",
             "0 to 86400",
         )?;
-        // RFC 6120 §6.4.5 and §7.7.3.
+        // RFC 6120 prescribes the ranges for SASL retries (§6.4.5) and bind retries (§7.7.3).
         check(
             (2..=5).contains(&self.sasl_retries),
             "sasl_retries",

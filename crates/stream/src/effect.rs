@@ -1,4 +1,4 @@
-//! Effects: the actions that a stream negotiation asks its owner to perform.
+//! Actions that a stream negotiation asks the connection to perform.
 
 use std::fmt;
 
@@ -8,10 +8,10 @@ use rookery_xml::Element;
 
 use crate::limit::Limit;
 
-/// An action for the owner of the connection. Effects must be executed in order.
+/// An action that the stream negotiation asks the connection to perform. Actions must be executed in order.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write these bytes. Consecutive writes should share a packet where possible.
+    /// Write these bytes to the client. Consecutive writes should share a packet where possible.
     Send(Bytes),
     /// Write all earlier output, then start a TLS handshake as the server. All further input is TLS.
     ///
@@ -19,12 +19,13 @@ pub enum Effect {
     /// [`Input::TlsEstablished`](crate::Input::TlsEstablished). If the handshake fails, just close the connection
     /// (RFC 6120 §5.4.3.2).
     StartTls,
-    /// Ask the authenticator, and report with [`Input::Sasl`](crate::Input::Sasl). Nothing is read in
-    /// the meantime.
+    /// Pass this SASL request to the authenticator, and report its reply with [`Input::Sasl`](crate::Input::Sasl).
+    /// Reading pauses until then.
     Sasl(SaslRequest),
-    /// Answer this IQ request of a client that has not authenticated, of a namespace that
-    /// [`Service::answers_before_login`](crate::Service::answers_before_login) named, and report with
-    /// [`Input::Answered`](crate::Input::Answered). Nothing is read in the meantime.
+    /// Handle this IQ request from an unauthenticated client, and report the reply with
+    /// [`Input::Answered`](crate::Input::Answered). Reading pauses until then.
+    ///
+    /// [`Service::answers_before_login`](crate::Service::answers_before_login) has accepted its namespace.
     BeforeLogin(PreAuthRequest),
     /// The peer has authenticated as this account. The connection may now move to another thread. The owner must call
     /// [`receive`](crate::Negotiation::receive), with no bytes if necessary, to continue.
@@ -36,15 +37,15 @@ pub enum Effect {
     /// [`Input::Resumed`](crate::Input::Resumed) or [`Input::ResumeRefused`](crate::Input::ResumeRefused).
     /// Nothing is read in the meantime.
     Resume(Element),
-    /// A stanza of the bound client. Its `from` is what the client wrote; its language is that of the
-    /// stream where it has none of its own (RFC 6120 §4.7.4).
+    /// A stanza from the bound client. Its `from` is unchecked. If it has no `xml:lang`, it gets the stream's
+    /// (RFC 6120 §4.7.4).
     Stanza(Stanza),
     /// A non-stanza element for the bound client's session: stream management (XEP-0198) or client state (XEP-0352).
     Nonza(Element),
     /// An invalid stanza that needs an error reply. The stream stays open.
     StanzaFault(Box<StanzaFault>),
-    /// The stream is ending. The owner may write pending output before executing the next effect, but must write none
-    /// of its own after that.
+    /// The stream is ending. The connection may flush pending output before executing the next action, but must add no
+    /// output of its own after that.
     Closing(Ending),
     /// Both sides have finished: send the TLS `close_notify` (RFC 6120 §4.4) and close the connection.
     Disconnect,
@@ -55,7 +56,7 @@ pub enum Effect {
 pub struct PreAuthRequest {
     /// Whether the IQ type is `set` rather than `get`.
     pub is_set: bool,
-    /// The payload.
+    /// The child element of the IQ request.
     pub payload: Element,
 }
 
@@ -64,7 +65,7 @@ pub struct PreAuthRequest {
 pub enum SaslRequest {
     /// Start a new exchange and discard any exchange in progress (RFC 6120 §6.4.2).
     Start {
-        /// One of the mechanisms that were offered.
+        /// The name of the SASL mechanism that the client chose, which is an offered one.
         mechanism: String,
         /// The initial response. An empty response differs from `None` (RFC 6120 §6.4.2).
         initial: Option<Vec<u8>>,
@@ -75,7 +76,7 @@ pub enum SaslRequest {
     Response(Vec<u8>),
     /// The client aborted (RFC 6120 §6.4.4). No reply is expected.
     Abort,
-    /// Begin this task (XEP-0388 §"Continue").
+    /// Begin the SASL2 task with this name (XEP-0388 §"Continue").
     Next(String),
     /// Continue the task with the payload of `<task-data/>`.
     TaskData(Option<Element>),
@@ -84,7 +85,7 @@ pub enum SaslRequest {
 /// The resource that a client asks for (RFC 6120 §7, XEP-0386).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BindOptions {
-    /// The resource, not yet prepared; `None` lets the server choose.
+    /// The requested resource, not yet normalised; `None` lets the server choose.
     pub resource: Option<String>,
     /// The client's id within the account, if known. Earlier sessions of the same client are ended.
     pub client: Option<ClientId>,
@@ -108,9 +109,9 @@ pub struct Sasl2Options {
     pub from: Option<BareJid>,
     /// The stable user agent id, a lower-case UUID. It must not be disclosed to others.
     pub agent: Option<String>,
-    /// The name of the software.
+    /// The software name from the client's `<user-agent/>`.
     pub software: Option<String>,
-    /// The name of the device.
+    /// The device name from the client's `<user-agent/>`.
     pub device: Option<String>,
     /// The mechanism for which the client requests a token (XEP-0484 §"Client performs initial authentication").
     pub token: Option<String>,
@@ -132,7 +133,7 @@ pub struct TokenUse {
 /// Why a stream ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// The peer closed it.
+    /// The peer closed the stream.
     ByPeer,
     /// The peer sent a stream error (RFC 6120 §4.9.1.1).
     PeerError(StreamError),
@@ -140,7 +141,7 @@ pub enum Ending {
     Error(StreamError),
     /// A stream error is sent to the peer, since it has exceeded this limit.
     Exceeded(Limit, StreamError),
-    /// [`Input::Close`](crate::Input::Close) asked for it.
+    /// The server closed the stream without an error, through [`Input::Close`](crate::Input::Close).
     Requested,
     /// STARTTLS was refused (RFC 6120 §5.4.2.2).
     StartTlsRefused,
@@ -157,7 +158,7 @@ impl fmt::Debug for PreAuthRequest {
 
 impl fmt::Debug for SaslRequest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Messages may hold a password.
+        // Omit the SASL data, which may contain a password.
         match self {
             Self::Start { mechanism, .. } => write!(f, "Start({mechanism:?})"),
             Self::Response(_) => f.write_str("Response"),

@@ -19,7 +19,7 @@ pub(crate) struct StreamFailure {
 // === impl StreamFailure ===
 
 impl StreamFailure {
-    /// A limit was exceeded (§4.9.3.14).
+    /// Builds the `policy-violation` error for an exceeded limit (RFC 6120 §4.9.3.14).
     pub(crate) fn exceeded(limit: Limit, text: &'static str) -> Self {
         Self {
             error: StreamError::new(StreamCondition::PolicyViolation).with_text(text),
@@ -27,7 +27,7 @@ impl StreamFailure {
         }
     }
 
-    /// How the stream ends.
+    /// Converts the failure into the reason why the stream ends.
     pub(crate) fn ending(self) -> Ending {
         match self.limit {
             Some(limit) => Ending::Exceeded(limit, self.error),
@@ -57,7 +57,7 @@ impl From<XmlError> for StreamFailure {
     }
 }
 
-/// A stanza could not be read.
+/// Maps a stanza parse error to the stream error that it causes.
 impl From<ParseError> for StreamFailure {
     fn from(refused: ParseError) -> Self {
         match refused {
@@ -80,13 +80,13 @@ pub fn stream_error(refused: XmlError) -> StreamError {
         XmlError::NotWellFormed(_) | XmlError::UnboundPrefix | XmlError::BadNamespace(_) => {
             Condition::NotWellFormed
         }
-        // §11.1.
+        // Comments, processing instructions, DTDs and other XML that RFC 6120 §11.1 forbids.
         XmlError::Restricted(_) => Condition::RestrictedXml,
-        // §11.6, and §4.9.3.22: "or has otherwise improperly encoded the stream".
+        // Any encoding other than valid UTF-8 (RFC 6120 §11.6, §4.9.3.22).
         XmlError::NotUtf8 | XmlError::UnsupportedEncoding => Condition::UnsupportedEncoding,
-        // Well-formed, but nothing that a stream can contain: §4.9.3.1.
+        // Well-formed XML that a stream must not contain (RFC 6120 §4.9.3.1).
         XmlError::TextBetweenStanzas | XmlError::EmptyStream => Condition::BadFormat,
-        // §13.12 and §4.9.3.14.
+        // Exceeding a size limit is a policy violation (RFC 6120 §13.12, §4.9.3.14).
         XmlError::TooLarge
         | XmlError::TooDeep
         | XmlError::TooManyAttributes

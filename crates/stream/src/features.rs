@@ -23,7 +23,7 @@ pub fn write_features(features: &[Element]) -> Bytes {
     out.into()
 }
 
-/// STARTTLS (RFC 6120 §5.4.1).
+/// Builds the STARTTLS stream feature (RFC 6120 §5.4.1).
 pub(crate) fn starttls(required: bool) -> Element {
     let starttls = Element::new("starttls", ns::TLS);
     if required {
@@ -33,8 +33,8 @@ pub(crate) fn starttls(required: bool) -> Element {
     }
 }
 
-/// SASL mechanisms (RFC 6120 §6.4.1), with the types of channel binding (XEP-0440). Without a mechanism
-/// there is no such feature.
+/// Builds the stream features that list SASL mechanisms (RFC 6120 §6.4.1) and channel binding types (XEP-0440).
+/// Returns none if no mechanism is offered.
 pub(crate) fn mechanisms(offer: &Mechanisms) -> Vec<Element> {
     if offer.names.is_empty() {
         return Vec::new();
@@ -94,17 +94,17 @@ pub(crate) fn authentication(offer: &Mechanisms, inline: &Inline) -> Option<Elem
     ))
 }
 
-/// Resource binding (RFC 6120 §7.4).
+/// Builds the resource binding stream feature (RFC 6120 §7.4).
 pub(crate) fn bind() -> Element {
     Element::new("bind", ns::BIND)
 }
 
-/// XEP-0198: Stream Management (§2).
+/// Builds the stream management feature (XEP-0198 §2).
 pub(crate) fn stream_management() -> Element {
     Element::new("sm", ns::STREAM_MANAGEMENT)
 }
 
-/// XEP-0478: Stream Limits Advertisement.
+/// Builds the stream feature that advertises the stanza size limit and idle time (XEP-0478).
 pub fn limits(config: &Config, authenticated: bool) -> Element {
     let number =
         |name: &'static str, value: String| Element::new(name, ns::STREAM_LIMITS).with_text(value);

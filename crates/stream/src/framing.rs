@@ -3,17 +3,17 @@
 use bytes::{Buf, Bytes, BytesMut};
 use rookery_xml::{Limits, Scanner, Skipper, XmlError};
 
-/// The most bytes of one element that are skipped. A longer one ends the stream.
+/// Maximum size of an oversized element that is skipped, in bytes. A larger one ends the stream.
 const MAX_SKIPPED_BYTES: usize = 16 * 1024 * 1024;
 
-/// One piece of a stream.
+/// A top-level part of an XML stream: its header, an element, white space or its end tag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Frame {
     /// The start tag of the stream, with the XML declaration if there was one.
     Header(Bytes),
     /// A first-level element, complete.
     Element(Bytes),
-    /// White space between them (RFC 6120 §11.7).
+    /// White space between first-level elements (RFC 6120 §11.7).
     Whitespace,
     /// The end tag of the stream.
     End,
@@ -26,14 +26,14 @@ pub enum Scanned {
     Frame(Frame),
     /// A first-level element that exceeded a limit and was discarded.
     Skipped {
-        /// Its first bytes, at most as many as a stanza may have.
+        /// The start of the discarded element, up to the stanza size limit.
         head: Bytes,
-        /// The limit that it exceeded.
+        /// The limit that the element exceeded.
         cause: XmlError,
     },
 }
 
-/// An element that is being discarded.
+/// An element that exceeded a limit and is being discarded.
 #[derive(Debug)]
 struct Skipping {
     skipper: Skipper,
@@ -60,7 +60,7 @@ pub struct Framing {
 // === impl Framing ===
 
 impl Framing {
-    /// Expects a stream header.
+    /// Creates a framer that expects a stream header first.
     pub fn new(limits: &Limits) -> Self {
         Self {
             scanner: Scanner::new(limits),
@@ -71,7 +71,7 @@ impl Framing {
         }
     }
 
-    /// Appends received bytes. After an error they are dropped.
+    /// Appends received bytes to the buffer. After an XML error they are dropped.
     pub fn push(&mut self, bytes: &[u8]) {
         if !self.broken {
             self.buffer.extend_from_slice(bytes);
@@ -81,7 +81,7 @@ impl Framing {
     /// The next complete frame; `None` until more bytes come.
     ///
     /// # Errors
-    /// The XML is refused. There will be no further frame, and no further error.
+    /// Fails if the XML is invalid or exceeds a limit. No further frame or error follows.
     pub fn next_frame(&mut self) -> Result<Option<Frame>, XmlError> {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
@@ -97,7 +97,7 @@ impl Framing {
     /// (RFC 6120 §13.12, rule 4). Use it only after the stream header.
     ///
     /// # Errors
-    /// The XML is refused for another reason, or the element is too long even to skip.
+    /// Fails if the XML is invalid, or the element is too long even to skip.
     pub fn next_or_skip(&mut self) -> Result<Option<Scanned>, XmlError> {
         if let Some(skipping) = self.skipping.take() {
             return self.skip(skipping);
@@ -155,7 +155,7 @@ impl Framing {
         self.scanner.set_limits(limits);
     }
 
-    /// The current limits.
+    /// The XML limits that currently apply.
     pub fn limits(&self) -> &Limits {
         self.scanner.limits()
     }
@@ -172,7 +172,7 @@ impl Framing {
             .advance(self.buffer.iter().take_while(is_space).count());
     }
 
-    /// Bytes of all frames so far, or since [`count_anew`](Self::count_anew).
+    /// Total size of the frames returned since the start, or since [`count_anew`](Self::count_anew).
     pub fn taken(&self) -> usize {
         self.taken as usize
     }

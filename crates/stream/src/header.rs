@@ -13,11 +13,11 @@ const MAX_LANGUAGE_BYTES: usize = 35;
 /// The parsed stream header of a client.
 #[derive(Debug)]
 pub(crate) struct ClientHeader {
-    /// The host that the client asks for, prepared.
+    /// The normalised host that the client asks for in `to`.
     pub(crate) to: HeaderTo,
     /// The `from` attribute. `None` if it is absent or not a valid JID.
     pub(crate) from: Option<Jid>,
-    /// The language of its stanzas.
+    /// The default language of the client's stanzas, from `xml:lang`.
     pub(crate) lang: Option<Arc<str>>,
     /// The client's XMPP version.
     pub(crate) version: Version,
@@ -28,22 +28,22 @@ pub(crate) struct ClientHeader {
 /// The `to` of a header (RFC 6120 §4.7.2).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HeaderTo {
-    /// Absent. RFC 3920 allowed that, and §4.7.2 asks servers to tolerate it.
+    /// The header has no `to`. RFC 3920 allowed that, and RFC 6120 §4.7.2 asks servers to tolerate it.
     Absent,
-    /// A domainpart.
+    /// The header's `to` is this normalised domain.
     Host(String),
-    /// Not a valid domainpart.
+    /// The header's `to` is not a valid domain.
     Malformed,
 }
 
 /// An XMPP version, compared numerically (RFC 6120 §4.7.5). An absent version means 0.9 (rule 4).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Version {
-    /// No attribute.
+    /// The header has no `version` attribute.
     Absent,
     /// Major and minor version.
     Numbers(u32, u32),
-    /// Not two numbers.
+    /// The `version` attribute is not of the form `major.minor`.
     Malformed,
 }
 
@@ -81,9 +81,10 @@ impl ClientHeader {
     }
 }
 
-/// §4.8.1, §4.8.2, §4.8.5: the root is `stream` in the stream namespace; its prefix is `stream`, or none with
-/// the stream namespace as default; the default is otherwise the content namespace of clients, or absent
-/// where each stanza declares its own (prefix-free canonicalization).
+/// Checks the name, prefix and namespaces of a stream header (RFC 6120 §4.8.1, §4.8.2, §4.8.5).
+///
+/// The root must be `stream` in the stream namespace. Its prefix is `stream`, or absent if the stream namespace is the
+/// default. Otherwise the default namespace is `jabber:client`, or absent if each stanza declares its own.
 fn check_names(header: &Header) -> Result<(), StreamCondition> {
     if header.namespace != ns::STREAM {
         return Err(StreamCondition::InvalidNamespace);
@@ -145,7 +146,7 @@ impl Version {
         matches!(self, Self::Numbers(1, _))
     }
 
-    /// The version to answer (§4.7.5, rules 2 and 4): the lower one of the client's and 1.0.
+    /// The version for the server's response header: the lower of the client's and 1.0 (§4.7.5, rules 2 and 4).
     fn answer(self) -> Option<String> {
         match self {
             Self::Absent => None,

@@ -13,13 +13,13 @@ use crate::service::TlsFacts;
 pub enum Input {
     /// The TLS handshake is done.
     TlsEstablished(TlsFacts),
-    /// The authenticator's answer.
+    /// The authenticator's reply to the pending SASL request.
     Sasl(SaslReply),
     /// The reply to a pre-authentication IQ request: the optional result payload, or an error.
     Answered(Result<Option<Element>, StanzaError>),
     /// The resource is bound.
     Bound {
-        /// The full JID.
+        /// The full JID that was bound.
         jid: Jid,
         /// Results of the inline requests, if the client uses Bind 2 (XEP-0386).
         outcomes: Vec<Element>,
@@ -28,9 +28,9 @@ pub enum Input {
     BindRefused(StanzaError),
     /// An earlier stream was resumed, so this stream is now bound (XEP-0198 §5).
     Resumed {
-        /// The full JID.
+        /// The full JID of the resumed session.
         jid: Jid,
-        /// `<resumed/>`.
+        /// The `<resumed/>` element to send to the client.
         reply: Element,
     },
     /// Resumption failed with this `<failed/>` (XEP-0198 §5). The client may bind a resource.
@@ -45,7 +45,7 @@ pub enum Input {
     Close,
 }
 
-/// An authenticator's answer.
+/// The authenticator's reply to a SASL request.
 #[derive(Clone, Debug)]
 pub enum SaslReply {
     /// Send this challenge to the client.
@@ -63,7 +63,7 @@ pub enum SaslReply {
     Continue {
         /// Additional data with success of the mechanism.
         data: Option<Vec<u8>>,
-        /// The name of the task.
+        /// The name of the SASL2 task that the client must complete.
         task: &'static str,
     },
     /// The payload of `<task-data/>` to send to the client.
@@ -86,14 +86,14 @@ pub struct LoginGrants {
     pub client: Option<ClientId>,
     /// A stable resource for the client (XEP-0386 §"Resource identifier generation").
     pub resource: Option<String>,
-    /// A token for its next logins.
+    /// A FAST token for the client's next logins (XEP-0484).
     pub token: Option<GrantedToken>,
 }
 
 /// A FAST token (XEP-0484 §"Server provides token to client"). `Debug` hides it, because it replaces a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct GrantedToken {
-    /// The secret.
+    /// The secret token value.
     pub token: String,
     /// Expiry time, in milliseconds since the Unix epoch.
     pub expiry: i64,

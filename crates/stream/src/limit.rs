@@ -2,24 +2,24 @@
 
 use rookery_xml::XmlError;
 
-/// A limit of a stream.
+/// The stream limit that a client exceeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// The size of a stanza, or of an element before there are stanzas.
+    /// The maximum size of a stanza or other first-level element.
     StanzaBytes,
-    /// How deep elements are nested.
+    /// The maximum nesting depth of elements.
     Depth,
-    /// The attributes of an element.
+    /// The maximum number of attributes on one element.
     Attributes,
-    /// The namespaces in scope.
+    /// The maximum number of namespace declarations in scope.
     Namespaces,
-    /// The length of a name.
+    /// The maximum length of an element or attribute name.
     NameBytes,
     /// Bytes sent before authentication, or buffered while reading is paused.
     BytesBeforeAuth,
-    /// Attempts to authenticate (§6.4.5).
+    /// The maximum number of authentication attempts (RFC 6120 §6.4.5).
     SaslRetries,
-    /// Attempts to bind a resource (§7.7.3).
+    /// The maximum number of attempts to bind a resource (RFC 6120 §7.7.3).
     BindRetries,
 }
 

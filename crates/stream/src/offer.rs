@@ -7,12 +7,12 @@ use bytes::Bytes;
 use crate::features;
 use crate::service::{Inline, Mechanisms};
 
-/// An offer of SASL mechanisms.
+/// The SASL mechanisms offered on a stream, with the serialised stream features that announce them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Offer {
     /// The mechanisms that a client may choose.
     names: Vec<Cow<'static, str>>,
-    /// The serialised stream features that announce them.
+    /// The serialised stream features that announce the SASL mechanisms.
     features: Bytes,
 }
 

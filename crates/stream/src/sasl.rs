@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rookery_stanza::ns;
 use rookery_xml::{Element, XML_NAMESPACE};
 
-/// One row for each condition: its documentation, variant and name on the wire.
+/// Defines `SaslCondition` from a list of documented variants and their element names.
 macro_rules! conditions {
     ($($(#[$doc:meta])+ $variant:ident = $name:literal;)+) => {
         /// Why an authentication failed (RFC 6120 §6.5).
@@ -19,7 +19,7 @@ macro_rules! conditions {
             /// All conditions, in the order of RFC 6120.
             pub const ALL: &'static [Self] = &[$(Self::$variant),+];
 
-            /// The name on the wire.
+            /// The condition's element name inside `<failure/>`.
             pub fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$variant => $name,)+
@@ -59,14 +59,14 @@ conditions! {
 pub(crate) enum Request {
     /// `<auth/>`, with its mechanism, which may be empty, and its initial response.
     Auth {
-        /// Empty where the client named none.
+        /// The name of the chosen SASL mechanism; empty if the client named none.
         mechanism: String,
-        /// Not decoded yet: an error in it counts only for a mechanism that is offered.
+        /// The initial response. A decoding error is reported only if the mechanism is offered.
         initial: InitialResponse,
     },
-    /// `<response/>`.
+    /// `<response/>`, with the client's decoded response to a challenge.
     Response(Vec<u8>),
-    /// `<abort/>`.
+    /// `<abort/>`: the client cancels the exchange.
     Abort,
 }
 
@@ -97,7 +97,7 @@ impl Request {
     }
 }
 
-/// §6.4.2: without character data there is no initial response, and `=` is one of no bytes.
+/// Decodes the initial response in `<auth/>`. No text means none, and `=` means an empty one (RFC 6120 §6.4.2).
 fn initial_response(auth: &Element) -> InitialResponse {
     data(auth)
 }
@@ -118,12 +118,12 @@ fn data(element: &Element) -> Result<Option<Vec<u8>>, SaslCondition> {
     }
 }
 
-/// `<challenge/>` (§6.4.3).
+/// Serialises a SASL `<challenge/>` (§6.4.3).
 pub(crate) fn challenge(data: &[u8]) -> Bytes {
     element("challenge", &STANDARD.encode(data))
 }
 
-/// `<success/>`, with additional data or none (§6.4.6).
+/// Serialises a SASL `<success/>`, with optional additional data (§6.4.6).
 pub(crate) fn success(data: Option<&[u8]>) -> Bytes {
     match data {
         None => element("success", ""),
@@ -132,7 +132,7 @@ pub(crate) fn success(data: Option<&[u8]>) -> Bytes {
     }
 }
 
-/// `<failure/>` (§6.4.5).
+/// Serialises a SASL `<failure/>` (§6.4.5).
 pub(crate) fn failure(condition: SaslCondition, text: Option<&str>) -> Bytes {
     let mut failure =
         Element::new("failure", ns::SASL).with_child(Element::new(condition.as_str(), ns::SASL));

@@ -17,21 +17,21 @@ const MAX_UPGRADE_TASKS: usize = 4;
 
 /// A SASL2 element from the client. It may contain a password and must not be logged.
 pub(crate) enum Request {
-    /// `<authenticate/>`.
+    /// `<authenticate/>`, which starts a SASL2 exchange.
     Authenticate(Box<Authenticate>),
-    /// `<response/>`.
+    /// `<response/>`, with the client's decoded response to a challenge.
     Response(Vec<u8>),
-    /// `<abort/>`.
+    /// `<abort/>`: the client cancels the exchange.
     Abort,
-    /// `<next/>`: the name of the task.
+    /// `<next/>`, with the name of the task that the client starts.
     Next(String),
-    /// `<task-data/>`: its payload.
+    /// `<task-data/>`, with its child element.
     TaskData(Option<Element>),
 }
 
-/// `<authenticate/>`.
+/// The parsed content of a SASL2 `<authenticate/>`.
 pub(crate) struct Authenticate {
-    /// Empty where the client named none.
+    /// The name of the chosen SASL mechanism; empty if the client named none.
     pub(crate) mechanism: String,
     /// The initial response. A decoding error is reported only if the mechanism is offered.
     pub(crate) initial: InitialResponse,
@@ -43,7 +43,7 @@ pub(crate) struct Authenticate {
     pub(crate) bind: Option<BindRequest>,
 }
 
-/// `<bind/>` (XEP-0386 §"Performing the bind").
+/// The parsed content of an inline Bind 2 `<bind/>` (XEP-0386 §"Performing the bind").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BindRequest {
     /// The client's tag, which prefixes the resource.
@@ -142,7 +142,7 @@ impl BindRequest {
     }
 }
 
-/// `<fast/>` (XEP-0484 §"Client authenticates using FAST").
+/// Parses the `<fast/>` element of a token login (XEP-0484 §"Client authenticates using FAST").
 fn token_use(fast: &Element) -> TokenUse {
     TokenUse {
         count: fast
@@ -173,14 +173,14 @@ fn data(element: &Element) -> Result<Vec<u8>, SaslCondition> {
         .map_err(|_| SaslCondition::IncorrectEncoding)
 }
 
-/// `<challenge/>`.
+/// Serialises a SASL2 `<challenge/>`.
 pub(crate) fn challenge(data: &[u8]) -> Bytes {
     element("challenge")
         .with_text(STANDARD.encode(data))
         .to_bytes(ns::CLIENT)
 }
 
-/// `<continue/>`, with one task.
+/// Serialises a SASL2 `<continue/>` that names one task.
 pub(crate) fn proceed(data: Option<&[u8]>, task: &str) -> Bytes {
     let tasks = element("tasks").with_child(element("task").with_text(task));
     with_data(element("continue"), data)
@@ -188,7 +188,7 @@ pub(crate) fn proceed(data: Option<&[u8]>, task: &str) -> Bytes {
         .to_bytes(ns::CLIENT)
 }
 
-/// `<task-data/>`.
+/// Serialises a SASL2 `<task-data/>` with this payload.
 pub(crate) fn task_data(payload: Element) -> Bytes {
     element("task-data")
         .with_child(payload)
@@ -222,7 +222,7 @@ pub(crate) fn success(
     success.to_bytes(ns::CLIENT)
 }
 
-/// `<failure/>`; its condition is that of RFC 6120 §6.5.
+/// Serialises a SASL2 `<failure/>`, which uses the conditions of RFC 6120 §6.5.
 pub(crate) fn failure(condition: SaslCondition, text: Option<&str>) -> Bytes {
     let mut failure = element("failure").with_child(Element::new(condition.as_str(), ns::SASL));
     if let Some(text) = text {

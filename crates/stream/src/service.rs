@@ -18,7 +18,7 @@ pub trait Service: Send + Sync + fmt::Debug {
     /// Whether `host` is served.
     fn serves(&self, host: &str) -> bool;
 
-    /// How a client may authenticate at `host`. `tls` is absent where the stream is not protected.
+    /// The SASL mechanisms that `host` offers. `tls` is `None` on an unencrypted stream.
     fn offer(&self, host: &str, tls: Option<&TlsFacts>) -> Arc<Offer>;
 
     /// Additional stream features (RFC 6120 §4.3.2), serialised by [`write_features`](crate::write_features). `tls` is
@@ -46,7 +46,7 @@ pub enum Stage {
 /// Details of the TLS session that carries a stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TlsFacts {
-    /// The host that the client asked for (RFC 6066 §3).
+    /// The host name that the client sent with SNI (RFC 6066 §3).
     pub server_name: Option<String>,
     /// The types of channel binding that this session has data for, strongest first, by their names in
     /// the IANA registry.
@@ -58,9 +58,9 @@ pub struct TlsFacts {
 /// The offered SASL mechanisms, channel bindings and upgrade tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mechanisms {
-    /// Their names, the most preferred one first (RFC 6120 §6.3.3, §6.3.4).
+    /// The names of the SASL mechanisms, the most preferred one first (RFC 6120 §6.3.3, §6.3.4).
     pub names: Vec<Cow<'static, str>>,
-    /// The types of channel binding that can be used with them (XEP-0440).
+    /// The channel binding types that the `-PLUS` mechanisms can use (XEP-0440).
     pub channel_bindings: Vec<&'static str>,
     /// The FAST token mechanisms (XEP-0484). Empty if tokens are not offered.
     pub tokens: Vec<&'static str>,
@@ -71,7 +71,7 @@ pub struct Mechanisms {
 /// Features that a client can request inline with SASL2, besides a resource (XEP-0388 §"SASL mechanism negotiation").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inline {
-    /// The features of its session (XEP-0386 §"Discovering support"), by their namespaces.
+    /// Namespaces of the session features that a client can enable with Bind 2 (XEP-0386 §"Discovering support").
     pub bind: Vec<&'static str>,
     /// Whether another stream can be resumed (XEP-0198 §"Inline Stream Resumption").
     pub resume: bool,

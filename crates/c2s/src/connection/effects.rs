@@ -34,7 +34,7 @@ impl SessionBatch {
 }
 
 impl Connection {
-    /// Executes the actions that the stream negotiation requested, in order. Input for the session is sent as one batch.
+    /// Executes the stream negotiation's actions in order. Input for the session is sent as one batch.
     pub(super) fn execute_effects(&mut self, effects: Vec<Effect>, ctx: &mut Ctx) {
         let mut batch = SessionBatch::default();
         // Usually every effect carries one stanza, so their number estimates the size of the batch.

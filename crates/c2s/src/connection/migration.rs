@@ -102,7 +102,8 @@ impl MigratingConnection {
         let transport = match transport.attach() {
             Ok(transport) => transport,
             Err(error) => {
-                return tracing::warn!(peer = %info.peer, %error, "client disconnected: cannot move its socket to a worker thread");
+                let peer = info.peer;
+                return tracing::warn!(%peer, %error, "client disconnected: cannot move its socket to a worker thread");
             }
         };
         let read = context.clock.now();

@@ -14,15 +14,15 @@ const ROOM_USER: &str = "http://jabber.org/protocol/muc#user";
 /// How urgently an inactive client needs a stanza.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Importance {
-    /// Send at once.
+    /// The stanza must be sent at once.
     High,
-    /// May be held back, but must be delivered.
+    /// The stanza may be held back, but must be delivered eventually.
     Low,
-    /// May be held back, and replaced by a later stanza on the same topic.
+    /// The stanza may be held back, and a later one with the same replacement key supersedes it.
     Latest(Topic),
 }
 
-/// A state of a sender for which only the latest stanza matters.
+/// Identifies a sender's presence or chat state, of which an inactive client needs only the latest stanza.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Topic {
     /// The sender's presence.
@@ -34,7 +34,7 @@ pub(super) enum Topic {
 // === impl Importance ===
 
 impl Importance {
-    /// Classifies a delivery. Unknown stanzas and messages that the account's log owes are important.
+    /// Classifies a stanza for an inactive client. Stored messages and unrecognised stanzas are always important.
     pub(super) fn of(delivery: &Delivery, config: &Config) -> Self {
         let stanza = &delivery.stanza;
         let Some(from) = &stanza.from else {
@@ -55,8 +55,8 @@ impl Importance {
         }
     }
 
-    /// Room presence carries events, so none is replaced. Self-presence is urgent, as the client may be waiting for
-    /// it.
+    /// Classifies presence. Room presence reports events, so it is never replaced. The user's own room presence is
+    /// urgent, because the client may be waiting for it.
     fn of_presence(stanza: &Stanza, from: &Jid) -> Self {
         if !stanza.has("x", ROOM_USER) {
             Self::Latest(Topic::Presence(from.clone()))
@@ -83,7 +83,7 @@ fn is_chat_state(names: &[PayloadName]) -> bool {
     Content::of(names) == Content::Momentary && !names.iter().any(real_time_text)
 }
 
-/// Whether it is a carbon (XEP-0280) of a transient message.
+/// Whether the stanza is a carbon (XEP-0280) of a transient message, such as a chat state.
 fn is_momentary_copy(stanza: &Stanza) -> bool {
     let copy = [Direction::Sent, Direction::Received]
         .into_iter()

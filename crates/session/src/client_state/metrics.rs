@@ -7,16 +7,16 @@ use super::GateOutput;
 label! {
     /// The outcome of a stanza for an inactive client.
     pub(crate) enum StanzaOutcome("fate") {
-        /// A later stanza replaced it.
+        /// A later stanza replaced the held one.
         Replaced = "replaced",
-        /// It was sent as, or ahead of, an important stanza.
+        /// The stanza was important, or was sent ahead of an important one.
         Sent = "sent",
-        /// It was sent because the queue was full.
+        /// The stanza was sent because the queue of held stanzas was full.
         Overflowed = "overflowed",
     }
 }
 
-/// The metrics of all gates.
+/// Metrics of the stanzas for inactive clients (XEP-0352).
 #[derive(Debug)]
 pub struct Metrics {
     stanzas: CounterFamily<StanzaOutcome>,
@@ -25,7 +25,7 @@ pub struct Metrics {
 // === impl Metrics ===
 
 impl Metrics {
-    /// Registers them.
+    /// Registers the metrics of inactive clients.
     pub fn register(registry: &Registry) -> Self {
         Self {
             stanzas: registry.counters(
@@ -35,7 +35,7 @@ impl Metrics {
         }
     }
 
-    /// Counts the result of a delivery to a closed gate.
+    /// Counts the stanzas that were sent or replaced when a batch was filtered for an inactive client.
     pub fn passed(&self, passed: &GateOutput) {
         let sent = if passed.overflowed {
             StanzaOutcome::Overflowed

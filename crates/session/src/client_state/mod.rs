@@ -26,21 +26,22 @@ pub use metrics::Metrics;
 use self::importance::Importance;
 use self::queue::Queue;
 
-/// Passes deliveries to the client or holds them back. Costs one pointer while the client is active.
+/// Filter that holds back unimportant stanzas while a client is inactive (XEP-0352). While the client is active, the
+/// gate is open and costs one pointer.
 #[derive(Debug, Default)]
 pub struct Gate {
-    /// The held stanzas; `None` while the gate is open.
+    /// The stanzas held back from the inactive client; `None` while the client is active.
     waiting: Option<Box<Queue>>,
 }
 
-/// The result of passing a batch through the gate.
+/// The result of filtering a batch of stanzas for an inactive client.
 #[derive(Debug, Default)]
 pub struct GateOutput {
     /// The stanzas to send now, in order.
     pub send: Vec<Delivery>,
     /// Number of stanzas that later ones replaced. The client never gets them.
     pub replaced: usize,
-    /// Their size ([`Stanza::size`](rookery_stanza::Stanza::size)), to be returned to the budget.
+    /// Total [size](rookery_stanza::Stanza::size) of the replaced stanzas, to be freed in the session's output limit.
     pub replaced_bytes: usize,
     /// Whether the queue was flushed because it was full.
     pub overflowed: bool,
@@ -49,12 +50,12 @@ pub struct GateOutput {
 // === impl Gate ===
 
 impl Gate {
-    /// Restores a closed gate with the stanzas that it held on another node.
+    /// Restores the gate of an inactive client, with the stanzas that were held back on another node.
     pub(crate) fn shut(waiting: Vec<Delivery>, config: &Config) -> Self {
         let mut queue = Queue::default();
         for delivery in waiting {
             match Importance::of(&delivery, config) {
-                // Outdated stanzas were already replaced on that node.
+                // The previous node already dropped superseded stanzas, so nothing is replaced here.
                 Importance::Latest(topic) => drop(queue.replace(topic, delivery)),
                 Importance::High | Importance::Low => queue.push(delivery),
             }
@@ -73,14 +74,14 @@ impl Gate {
         }
     }
 
-    /// Whether everything passes.
+    /// Whether the client is active, so that no stanza is held back.
     pub fn is_open(&self) -> bool {
         self.waiting.is_none()
     }
 
-    /// Filters a batch from the home.
+    /// Filters a batch of stanzas from the home into those to send now and those to hold back.
     ///
-    /// Held stanzas still count against the budget; replaced ones do not.
+    /// Held stanzas still count against the session's output limit; replaced ones do not.
     pub fn deliver(&mut self, batch: Vec<Delivery>, config: &Config) -> GateOutput {
         let Some(waiting) = &mut self.waiting else {
             return GateOutput::all(batch);
@@ -92,8 +93,8 @@ impl Gate {
         passed
     }
 
-    /// Applies the client's indication (§4.2). Returns the stanzas to send now, before any reply to what the client
-    /// sent after it (§5.1).
+    /// Applies the client's `<active/>` or `<inactive/>` (XEP-0352 §4.2). Returns the held stanzas to send now, before
+    /// any reply to the client's later input (§5.1).
     pub fn indicate(&mut self, state: ClientState) -> Vec<Delivery> {
         match state {
             ClientState::Active => self.open(),
@@ -104,7 +105,7 @@ impl Gate {
         }
     }
 
-    /// Opens the gate, and returns the held stanzas in order.
+    /// Marks the client as active, and returns the held stanzas in order.
     pub fn open(&mut self) -> Vec<Delivery> {
         let waiting = self.waiting.take().unwrap_or_default();
         waiting.into_deliveries().collect()
@@ -121,7 +122,7 @@ impl Gate {
     }
 }
 
-/// Passes one delivery through a closed gate.
+/// Sends, holds back or replaces one stanza for an inactive client.
 fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed: &mut GateOutput) {
     let importance = Importance::of(&delivery, config);
     if importance != Importance::High {
@@ -150,7 +151,7 @@ fn deliver(waiting: &mut Queue, mut delivery: Delivery, config: &Config, passed:
 // === impl GateOutput ===
 
 impl GateOutput {
-    /// A result that sends the whole batch.
+    /// Builds the output for an active client, which is sent the whole batch.
     fn all(send: Vec<Delivery>) -> Self {
         Self {
             send,

@@ -1,4 +1,4 @@
-//! Queue of held deliveries, in which a later one replaces an earlier one on the same topic.
+//! Queue of the stanzas held back from an inactive client. A later presence or chat state replaces an earlier one.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,40 +7,40 @@ use rookery_delivery::Delivery;
 use super::config::Config;
 use super::importance::Topic;
 
-/// The held deliveries of one client.
+/// The stanzas held back from one inactive client.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
-    /// By arrival number.
+    /// The held stanzas, keyed by arrival number.
     deliveries: BTreeMap<u64, Delivery>,
-    /// Arrival number of the latest delivery on each topic.
+    /// Arrival number of the latest held stanza with each replacement key.
     latest: HashMap<Topic, u64>,
-    /// The next arrival number.
+    /// The arrival number that the next held stanza gets.
     came: u64,
-    /// The bytes of all stanzas.
+    /// Total size of the held stanzas.
     bytes: usize,
 }
 
 // === impl Queue ===
 
 impl Queue {
-    /// Whether it is within its bounds.
+    /// Whether the queue is within the configured limits on stanzas and bytes.
     pub(super) fn fits(&self, config: &Config) -> bool {
         self.deliveries.len() <= config.max_stanzas && self.bytes <= config.max_bytes
     }
 
-    /// The bytes of all stanzas.
+    /// Total size of the held stanzas.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Appends a delivery.
+    /// Appends a stanza to the queue.
     pub(super) fn push(&mut self, delivery: Delivery) {
         self.bytes += delivery.stanza.size();
         self.deliveries.insert(self.came, delivery);
         self.came += 1;
     }
 
-    /// Appends a delivery, and removes and returns the earlier one on its topic.
+    /// Appends a stanza, and removes and returns the earlier one with the same replacement key.
     pub(super) fn replace(&mut self, topic: Topic, delivery: Delivery) -> Option<Delivery> {
         let earlier = self.latest.insert(topic, self.came);
         self.push(delivery);
@@ -49,7 +49,7 @@ impl Queue {
         Some(earlier)
     }
 
-    /// Iterates in arrival order.
+    /// Iterates over the held stanzas in arrival order.
     pub(super) fn iter(&self) -> impl Iterator<Item = &Delivery> {
         self.deliveries.values()
     }

@@ -8,9 +8,9 @@ use super::resumption::SmId;
 /// A stream management element from the client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// `<enable/>` (§3).
+    /// `<enable/>`: the client turns stream management on (§3).
     Enable(Enable),
-    /// `<resume/>` (§5).
+    /// `<resume/>`: the client asks to resume an earlier stream (§5).
     Resume(Resume),
     /// `<r/>`: asks how many stanzas were handled (§4).
     Request,
@@ -18,39 +18,39 @@ pub enum Command {
     Answer(u32),
 }
 
-/// `<enable/>` (§3).
+/// The attributes of a client's `<enable/>` (XEP-0198 §3).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Enable {
     /// The client wants to be able to resume the stream.
     pub resume: bool,
-    /// For how long at most, in seconds.
+    /// The longest resumption timeout that the client wants, in seconds.
     pub max: Option<u32>,
 }
 
-/// `<resume/>` (§5).
+/// The attributes of a client's `<resume/>` (XEP-0198 §5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resume {
     /// The stream to resume.
     pub previous: SmId,
-    /// How many stanzas of that stream the client has handled, modulo 2^32.
+    /// How many stanzas of the earlier stream the client has handled, modulo 2^32.
     pub handled: u32,
 }
 
 /// A stream management element from the server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// `<enabled/>` (§3).
+    /// `<enabled/>`, with the resumption attributes if the stream is resumable (§3).
     Enabled(Option<Resumable>),
-    /// `<resumed/>` (§5).
+    /// `<resumed/>`: the earlier stream continues on this connection (§5).
     Resumed {
         /// The stream that was resumed.
         previous: SmId,
         /// How many stanzas of the client were handled, modulo 2^32.
         handled: u32,
     },
-    /// `<failed/>` (§6).
+    /// `<failed/>`: enabling or resuming was refused (§6).
     Failed(Failed),
-    /// `<r/>` (§4).
+    /// `<r/>`: asks the client for an acknowledgement (§4).
     Request,
     /// `<a/>`: how many stanzas of the client were handled, modulo 2^32 (§4).
     Answer(u32),
@@ -59,34 +59,34 @@ pub enum Reply {
 /// The resumption attributes of `<enabled/>` (§3, §5).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resumable {
-    /// The stream id.
+    /// The id with which the client can resume the stream.
     pub id: SmId,
-    /// Seconds for which it can be resumed after its connection is lost.
+    /// Seconds for which the stream can be resumed after its connection is lost.
     pub max: u32,
-    /// Where to connect for it, as `host:port` or `host` (RFC 6120 §4.9.3.19).
+    /// Where the client should connect to resume, as `host:port` or `host` (RFC 6120 §4.9.3.19).
     pub location: Option<Box<str>>,
 }
 
 /// `<failed/>`: why enabling or resuming failed (§6). The stream stays open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failed {
-    /// The reason.
+    /// The stanza error condition inside `<failed/>`.
     pub condition: Condition,
-    /// How many stanzas were handled of a session that cannot be resumed any more, modulo 2^32 (§5).
+    /// For a session that has ended, how many of the client's stanzas the server handled, modulo 2^32 (§5).
     pub handled: Option<u32>,
 }
 
-/// An element that violates its schema (§13).
+/// A stream management element that violates its schema (XEP-0198 §13).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElementError {
-    /// An `<enable/>`, whose answer is `<failed/>`.
-    #[error("the attributes of enable are malformed")]
+    /// A malformed `<enable/>`, which is answered with `<failed/>`.
+    #[error("stream management <enable/> has an invalid 'resume' or 'max' attribute")]
     Enable,
-    /// A `<resume/>`, whose answer is `<failed/>`.
-    #[error("resume needs a previd, and a number as h")]
+    /// A malformed `<resume/>`, which is answered with `<failed/>`.
+    #[error("stream management <resume/> needs a 'previd' attribute and a numeric 'h' attribute")]
     Resume,
     /// An `<a/>` without a valid count.
-    #[error("a needs a number as h")]
+    #[error("a stream management acknowledgement needs a numeric 'h' attribute")]
     Answer,
 }
 
@@ -139,7 +139,7 @@ impl Resume {
 // === impl Reply ===
 
 impl Reply {
-    /// The element.
+    /// Builds the XML element to send to the client.
     pub fn to_element(&self) -> Element {
         let named = |name: &'static str| Element::new(name, ns::STREAM_MANAGEMENT);
         match self {
@@ -167,10 +167,10 @@ impl Reply {
 // === impl Failed ===
 
 impl Failed {
-    /// A request at the wrong time: before binding, or repeated (§3).
+    /// The failure for a request that comes at the wrong time, such as before binding or a second time (§3).
     pub const OUT_OF_ORDER: Self = Self::new(Condition::UnexpectedRequest);
 
-    /// A failure with this reason.
+    /// Creates a `<failed/>` with this condition and no handled count.
     pub const fn new(condition: Condition) -> Self {
         Self {
             condition,
@@ -188,7 +188,7 @@ impl Failed {
     }
 }
 
-/// The attribute `h`: an `xs:unsignedInt`.
+/// Parses the handled count in the attribute `h`, an `xs:unsignedInt`.
 fn handled(element: &Element) -> Option<u32> {
     digits(element.attribute("h")?)?.parse().ok()
 }

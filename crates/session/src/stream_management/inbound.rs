@@ -5,19 +5,19 @@
 
 use std::collections::VecDeque;
 
-/// The stanzas that a client has sent since it enabled stream management. Counts are never wrapped in here,
-/// only on the wire.
+/// Counts the stanzas that a client has sent since it enabled stream management. Counts wrap at 2^32 only on the wire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Inbound {
     /// Number of stanzas received.
     pub(super) received: u64,
-    /// Length of the settled prefix.
+    /// Number of stanzas, from the first and without a gap, that are delivered, stored or bounced.
     pub(super) settled: u64,
-    /// Settled flags of the stanzas after the prefix. The first is always false, and `received` bounds the length.
+    /// For each stanza after the first gap, whether it is delivered, stored or bounced. The first flag is always false,
+    /// and `received` bounds the length.
     ahead: VecDeque<bool>,
     /// The value of `received` at the client's last `<r/>`.
     pub(super) asked: u64,
-    /// The count that the client was last told.
+    /// The handled count that was last sent to the client.
     pub(super) answered: u64,
 }
 
@@ -36,8 +36,8 @@ impl Inbound {
         self.received
     }
 
-    /// Settles a stanza. Returns true if an `<a/>` is due: the client has asked, and everything that it sent before
-    /// asking is now settled.
+    /// Marks a stanza as delivered, stored or bounced. Returns true if an `<a/>` is due: the client has sent `<r/>`,
+    /// and all its earlier stanzas are now handled.
     pub fn settle(&mut self, number: u64) -> bool {
         self.mark(number);
         let owes = self.answered < self.asked && self.asked <= self.settled;
@@ -47,8 +47,8 @@ impl Inbound {
         owes
     }
 
-    /// Marks a number as settled, and advances the prefix. Ignores numbers that are already settled or not yet
-    /// received.
+    /// Marks a stanza as handled, and advances the count as far as there is no gap. Ignores numbers that are already
+    /// handled or not yet received.
     fn mark(&mut self, number: u64) {
         if number <= self.settled || number > self.received {
             return;
@@ -66,37 +66,37 @@ impl Inbound {
         }
     }
 
-    /// Handles `<r/>`, and returns the count to reply with. `None` defers the reply until the latest stanzas settle,
-    /// or until it is [overdue](Self::overdue).
+    /// Handles `<r/>`, and returns the count to reply with. `None` defers the reply until the latest stanzas are
+    /// handled, or until it is [overdue](Self::overdue).
     pub fn asked(&mut self) -> Option<u32> {
         let waits = self.answered < self.asked;
         self.asked = self.received;
         (waits || self.unsettled() == 0).then(|| self.told())
     }
 
-    /// The count for a deferred reply that can wait no longer. Another reply follows once the remaining stanzas
-    /// settle.
+    /// The count for a deferred `<a/>` that can wait no longer. Another `<a/>` follows once the remaining stanzas are
+    /// handled.
     pub fn overdue(&mut self) -> Option<u32> {
         (self.answered < self.asked).then(|| self.told())
     }
 
-    /// Returns the count, and records that the client was told it.
+    /// Returns the handled count, and records it as reported to the client.
     pub fn told(&mut self) -> u32 {
         self.answered = self.settled;
         self.handled()
     }
 
-    /// How many stanzas are settled without a gap, modulo 2^32: the `h` on the wire.
+    /// The `h` of an acknowledgement: how many stanzas are delivered, stored or bounced without a gap, modulo 2^32.
     pub fn handled(&self) -> u32 {
         wire(self.settled)
     }
 
-    /// Number of received stanzas that do not count yet.
+    /// Number of received stanzas that the handled count does not cover yet.
     pub fn unsettled(&self) -> u64 {
         self.received - self.settled
     }
 
-    /// The settled numbers beyond the prefix, in ascending order.
+    /// Numbers of the stanzas that were handled out of order, after a gap, in ascending order.
     pub(super) fn ahead(&self) -> impl Iterator<Item = u64> {
         let first = self.settled + 1;
         let marks = (first..).zip(&self.ahead);

@@ -10,9 +10,9 @@ use super::resumption::{PreviousStream, Requester};
 label! {
     /// What stream management is used for.
     pub enum Mode("mode") {
-        /// Acknowledgements.
+        /// The stream uses acknowledgements only, and cannot be resumed.
         Acknowledging = "ack_only",
-        /// Acknowledgements, and the stream can be resumed.
+        /// The stream uses acknowledgements and can be resumed.
         Resumable = "resumable",
     }
 }
@@ -20,11 +20,11 @@ label! {
 label! {
     /// Where a session was when its client asked to resume it.
     pub enum Origin("origin") {
-        /// On the node that the client reached.
+        /// The session was on the node that the client connected to.
         SameNode = "same_node",
-        /// On another node.
+        /// The session was on another node.
         OtherNode = "other_node",
-        /// Saved in the store by a node that has stopped.
+        /// The session had been saved in the store by a node that has stopped.
         Store = "store",
     }
 }
@@ -34,15 +34,15 @@ label! {
     pub enum ResumeResult("result") {
         /// The stream was resumed.
         Ok = "ok",
-        /// There is no such stream, or it cannot be resumed.
+        /// No stream has the requested id, or the stream is not resumable.
         NotFound = "not_found",
-        /// It was not resumed in time.
+        /// The session had ended before the client tried to resume it.
         Expired = "expired",
-        /// It is another account's.
+        /// The stream belongs to another account.
         WrongUser = "wrong_user",
-        /// The client acknowledged what it was never sent.
+        /// The client acknowledged more stanzas than it was sent.
         TooHigh = "h_invalid",
-        /// The client has a resource already.
+        /// The client has already bound a resource on its new stream.
         OutOfOrder = "out_of_order",
         /// The node that has the session did not hand it over.
         HandoverFailed = "handover_failed",
@@ -52,27 +52,27 @@ label! {
 label! {
     /// Why a session that had lost its connection ended.
     pub enum DetachedEnd("reason") {
-        /// It was not resumed in time.
+        /// The client did not resume the session in time.
         Expired = "expired",
-        /// Its queue exceeded a limit.
+        /// The session's queue exceeded a limit.
         Full = "full",
-        /// A later one of the same account took its place.
+        /// The account had too many detached sessions, and this was the oldest.
         Displaced = "displaced",
-        /// Its resource was taken, or its account is gone.
+        /// Another session took the resource, or the account was removed.
         Closed = "closed",
-        /// The node stops.
+        /// The node is shutting down.
         Stopped = "stopped",
     }
 }
 
-/// The metrics of all streams.
+/// Metrics of stream management (XEP-0198) on all streams.
 #[derive(Clone, Debug)]
 pub struct Metrics {
     /// Streams with stream management.
     pub streams: GaugeFamily<Mode>,
     /// Sessions without a connection.
     pub detached: Gauge,
-    /// Resume requests that wait for the old connection's stanzas to settle.
+    /// Resume requests that wait until the old connection's stanzas are delivered, stored or bounced.
     pub waiting: Gauge,
     unacknowledged: Gauge,
     worst: MaxGauge,
@@ -88,7 +88,7 @@ pub struct Metrics {
     pub silent: Counter,
     /// Detached sessions that ended without being resumed.
     pub ended: CounterFamily<DetachedEnd>,
-    /// Sessions that could not be detached because of the limits.
+    /// Sessions that ended with their connection because a limit on detached sessions was reached.
     pub no_place: Counter,
     /// Streams that ended because the client did not acknowledge.
     pub queue_limit: Counter,
@@ -98,7 +98,7 @@ pub struct Metrics {
 // === impl Metrics ===
 
 impl Metrics {
-    /// Registers them.
+    /// Registers the stream management metrics.
     pub fn register(registry: &Registry) -> Self {
         Self {
             streams: registry.gauges("sm_streams", "Streams with stream management (XEP-0198), by mode."),

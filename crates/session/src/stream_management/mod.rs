@@ -4,8 +4,8 @@
 //! stanzas for it ([`Outbound`]), and whether the stream can be resumed ([`may_resume`]). It outlives the connection,
 //! and is serialised as one record.
 //!
-//! It has no clock, connection or store: its owner feeds it events and carries out the effects. The owner also
-//! supplies stream ids, which must be unguessable.
+//! It has no clock, connection or store: the session feeds it events and executes the actions that it returns. The
+//! session also supplies stream ids, which must be unguessable.
 
 mod element;
 mod inbound;
@@ -44,20 +44,20 @@ struct Managed {
     resumption: Option<Resumption>,
 }
 
-/// A stream that can be resumed.
+/// The id and timeout of a resumable stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Resumption {
     id: SmId,
-    /// Seconds for which it can be resumed after the connection is lost.
+    /// Seconds for which the stream can be resumed after its connection is lost.
     max: u32,
-    /// When it was lost, in unix milliseconds; `None` while there is one.
+    /// When the connection was lost, in Unix milliseconds; `None` while the client is connected.
     detached: Option<u64>,
 }
 
 /// An action for the session to carry out.
 #[derive(Debug)]
 pub enum Effect {
-    /// Write this to the client, after everything sent so far.
+    /// Write this element to the client, after all earlier output.
     Reply(Reply),
     /// The client has acknowledged these stanzas.
     Confirmed(Vec<Unacknowledged>),
@@ -65,10 +65,10 @@ pub enum Effect {
     Fail(Box<StreamError>),
 }
 
-/// A stream that is resumed (§5).
+/// The result of a successful stream resumption (XEP-0198 §5).
 #[derive(Debug)]
 pub struct Resumed {
-    /// `<resumed/>`, which is written first.
+    /// The `<resumed/>` element, to be sent before the resent stanzas.
     pub reply: Reply,
     /// The stanzas that the client has just acknowledged.
     pub confirmed: Vec<Unacknowledged>,
@@ -79,15 +79,15 @@ pub struct Resumed {
 /// Why an authorised resume request did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ResumeError {
-    /// It cannot be resumed at all.
+    /// The client did not enable resumption for this stream.
     #[error("resumption was not enabled for this stream")]
     NotResumable,
-    /// Stanzas from the old connection are not settled yet, so the request must wait. Otherwise the count would omit
-    /// them, and the client would send them twice.
-    #[error("{0} stanzas of the former connection are not settled yet")]
+    /// Stanzas from the old connection are not yet delivered, stored or bounced, so the request must wait. Otherwise
+    /// the handled count would omit them, and the client would send them twice.
+    #[error("resumption must wait: {0} stanzas from the old connection are still being processed")]
     Unsettled(u64),
-    /// The client acknowledges what it was never sent (§6). The new stream ends with this error; the former
-    /// one stays as it was.
+    /// The client acknowledged more stanzas than it was sent (§6). The new stream ends with this error, and the old one
+    /// is unaffected.
     #[error(transparent)]
     TooHigh(#[from] TooHigh),
 }
@@ -95,7 +95,7 @@ pub enum ResumeError {
 // === impl StreamManagement ===
 
 impl StreamManagement {
-    /// Stream management that is not enabled yet.
+    /// Creates the state of a session whose client has not enabled stream management yet.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -113,7 +113,7 @@ impl StreamManagement {
         self.limits.answer_within = time;
     }
 
-    /// Whether the client has enabled it.
+    /// Whether the client has enabled stream management.
     pub fn is_enabled(&self) -> bool {
         self.managed.is_some()
     }
@@ -143,12 +143,12 @@ impl StreamManagement {
         vec![Effect::Reply(Reply::Enabled(offer))]
     }
 
-    /// Counts a stanza from the client, and returns the number to settle it with; `None` if stream management is off.
+    /// Counts a stanza from the client, and returns its sequence number; `None` if stream management is off.
     pub fn received(&mut self) -> Option<u64> {
         Some(self.managed.as_mut()?.inbound.received())
     }
 
-    /// Settles a stanza that was stored, delivered or answered. Returns an `<a/>` if the client waits for one (§4).
+    /// Marks a client's stanza as delivered, stored or bounced. Returns an `<a/>` if the client waits for one (§4).
     pub fn settled(&mut self, number: u64) -> Option<Reply> {
         let inbound = &mut self.managed.as_mut()?.inbound;
         inbound
@@ -156,8 +156,8 @@ impl StreamManagement {
             .then(|| Reply::Answer(inbound.handled()))
     }
 
-    /// Handles `<r/>` (§4). `None` defers the reply until the client's stanzas settle, or until it is
-    /// [overdue](Self::overdue).
+    /// Handles `<r/>` (§4). `None` defers the reply until the client's stanzas are delivered, stored or bounced, or
+    /// until it is [overdue](Self::overdue).
     pub fn requested(&mut self) -> Option<Reply> {
         match &mut self.managed {
             Some(managed) => managed.inbound.asked().map(Reply::Answer),
@@ -202,7 +202,7 @@ impl StreamManagement {
         }
     }
 
-    /// The client sent an element of this protocol that is malformed (§6).
+    /// Returns the reaction to a malformed stream management element: `<failed/>` or a stream error (§6).
     pub fn malformed(error: ElementError) -> Effect {
         match error {
             ElementError::Enable | ElementError::Resume => {
@@ -214,15 +214,13 @@ impl StreamManagement {
         }
     }
 
-    /// Whether a batch may be sent. While stream management is not enabled, nothing is kept and everything
-    /// may.
+    /// Whether a batch fits into the queue of unacknowledged stanzas. Always true while stream management is off.
     pub fn has_room(&self, batch: &[Delivery]) -> bool {
         let managed = self.managed.as_ref();
         managed.is_none_or(|managed| managed.outbound.has_room(batch, &self.limits))
     }
 
-    /// A stanza is about to be sent, at `now` in unix milliseconds: it is kept until the client has
-    /// acknowledged it.
+    /// Queues a stanza that is about to be sent, until the client acknowledges it. `now` is in Unix milliseconds.
     pub fn sent(&mut self, delivery: &Delivery, now: u64) {
         if let Some(managed) = &mut self.managed {
             managed.outbound.sent(delivery.clone(), now);
@@ -244,7 +242,7 @@ impl StreamManagement {
         }
     }
 
-    /// A batch was handed to the connection: `<r/>` if it is time to ask (§4).
+    /// Returns an `<r/>` to send after a batch of stanzas, if an acknowledgement request is due (§4).
     pub fn flushed(&mut self, now: Instant) -> Option<Reply> {
         let outbound = &mut self.managed.as_mut()?.outbound;
         outbound.ask(now, &self.limits).then_some(Reply::Request)
@@ -255,7 +253,7 @@ impl StreamManagement {
         self.managed.as_ref()?.outbound.deadline(&self.limits)
     }
 
-    /// The action that is due at `now`.
+    /// Returns the timer action that is due at `now`: request an acknowledgement, time out, or nothing.
     pub fn due(&mut self, now: Instant) -> TimerAction {
         self.managed
             .as_mut()
@@ -264,8 +262,8 @@ impl StreamManagement {
             })
     }
 
-    /// The connection is gone without `</stream:stream>`, at `now` in unix milliseconds. True if the stream
-    /// can be resumed (§7).
+    /// Records that the connection was lost without `</stream:stream>`, at `now` in Unix milliseconds. Returns whether
+    /// the stream can be resumed (§7).
     pub fn detach(&mut self, now: u64) -> bool {
         let Some(managed) = &mut self.managed else {
             return false;
@@ -306,11 +304,11 @@ impl StreamManagement {
         Some(&resumption.id)
     }
 
-    /// The client resumes the stream on another connection (§5), as [`may_resume`] allowed. A connection that
-    /// the stream still has is to be closed with `conflict`.
+    /// Resumes the stream on another connection (§5). The caller must have checked [`may_resume`], and must close any
+    /// old connection with `conflict`.
     ///
     /// # Errors
-    /// See [`ResumeError`]; nothing has changed then.
+    /// See [`ResumeError`]. The state is unchanged after an error.
     pub fn resume(&mut self, handled: u32) -> Result<Resumed, ResumeError> {
         let managed = self.managed.as_mut().ok_or(ResumeError::NotResumable)?;
         let resumption = managed
@@ -338,7 +336,7 @@ impl StreamManagement {
         })
     }
 
-    /// How many stanzas of the client have come and are not settled yet: until they are, the stream is not resumed.
+    /// Number of the client's stanzas that do not count as handled yet. The stream can be resumed only when this is 0.
     pub fn unsettled(&self) -> u64 {
         let managed = self.managed.as_ref();
         managed.map_or(0, |managed| managed.inbound.unsettled())

@@ -12,46 +12,45 @@ use tokio::time::Instant;
 
 use super::inbound::wire;
 
-/// Bounds on the queue, and when to ask.
+/// Limits on the queue of unacknowledged stanzas, and thresholds for requesting an acknowledgement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// The most stanzas that may wait for an acknowledgement.
+    /// Maximum number of unacknowledged stanzas.
     pub stanzas: usize,
-    /// The most bytes of stanzas that may wait for one.
+    /// Maximum total size of the unacknowledged stanzas, in bytes.
     pub bytes: usize,
-    /// Queue length that triggers `<r/>` even if the store waits for none of the stanzas.
+    /// Queue length that triggers `<r/>` even if the queue holds no stored message that needs confirmation.
     pub ask_after_stanzas: usize,
-    /// Queue size in bytes that triggers `<r/>`. Output that waits for room, such as query results, depends on the
-    /// acknowledgement.
+    /// Queue size in bytes that triggers `<r/>`. Large outputs, such as query results, continue only once an
+    /// acknowledgement has freed room.
     pub ask_after_bytes: usize,
     /// Timeout for the answer to `<r/>`, after which the connection counts as lost.
     pub answer_within: Duration,
-    /// Delay before repeating `<r/>` when the answer left awaited stanzas unacknowledged.
+    /// Delay before repeating `<r/>` when the client's `<a/>` left stanzas unacknowledged that need confirmation.
     pub ask_again_after: Duration,
 }
 
 /// A stanza that the client has not acknowledged.
 #[derive(Clone, Debug)]
 pub struct Unacknowledged {
-    /// The stanza, and its row in the account's log if it has one.
+    /// The stanza, with its id in the account's message log if it is stored.
     pub delivery: Delivery,
-    /// When it was first sent, in Unix milliseconds. Used for its delay stamp (§4).
+    /// When the stanza was first sent, in Unix milliseconds. Used for its delay stamp (§4).
     pub sent: u64,
 }
 
-/// The stanzas that were sent since stream management was enabled. Counts are never wrapped in here, only
-/// on the wire.
+/// Queue of the stanzas that were sent to a client and not acknowledged yet. Counts wrap at 2^32 only on the wire.
 #[derive(Clone, Debug, Default)]
 pub struct Outbound {
-    /// All that are not acknowledged, in order.
+    /// The unacknowledged stanzas, in the order in which they were sent.
     queue: VecDeque<Unacknowledged>,
-    /// Their bytes.
+    /// Total size of the queued stanzas.
     bytes: usize,
-    /// How many of them the store waits for.
+    /// Number of queued stanzas that are stored messages, whose delivery must be confirmed to the store.
     awaited: usize,
-    /// How many the client has acknowledged.
+    /// Number of stanzas that the client has acknowledged so far.
     acknowledged: u64,
-    /// When the client was last asked.
+    /// The last `<r/>` that was sent to the client.
     asked: Option<AckRequest>,
 }
 
@@ -59,30 +58,30 @@ pub struct Outbound {
 #[derive(Clone, Copy, Debug)]
 struct AckRequest {
     at: Instant,
-    /// How many stanzas had been sent before it.
+    /// Number of stanzas that had been sent before this `<r/>`.
     sent: u64,
-    /// Whether it has been answered.
+    /// Whether the client has replied with `<a/>`.
     answered: bool,
 }
 
-/// The action that a timer triggers.
+/// The action to take when stream management's timer fires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimerAction {
-    /// Nothing.
+    /// No action is due yet.
     Nothing,
-    /// `<r/>` is sent.
+    /// Send `<r/>` to the client.
     Ask,
-    /// The client does not answer. Its connection is closed without `</stream:stream>`, so that it may resume.
+    /// The client did not answer `<r/>` in time. Close its connection but not its stream, so that it may resume.
     Silent,
 }
 
 /// The client acknowledged more than it was sent (§6). The stream must end, since the client's state is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the client acknowledged {handled} stanzas of {sent} (modulo 2^32)")]
+#[error("the client acknowledged {handled} stanzas, but only {sent} were sent (modulo 2^32)")]
 pub struct TooHigh {
-    /// The count that it acknowledged.
+    /// The number of stanzas that the client acknowledged, modulo 2^32.
     pub handled: u32,
-    /// The count that it was sent.
+    /// The number of stanzas that the server sent, modulo 2^32.
     pub sent: u32,
 }
 
@@ -109,7 +108,7 @@ impl Unacknowledged {
 // === impl Outbound ===
 
 impl Outbound {
-    /// Whether a batch fits. Into an empty queue every batch fits, so that none is stuck for ever.
+    /// Whether a batch fits into the queue. An empty queue accepts any batch, so that a large one is never stuck.
     pub fn has_room(&self, batch: &[Delivery], limits: &Limits) -> bool {
         let bytes: usize = batch.iter().map(size).sum();
         self.queue.is_empty()
@@ -117,7 +116,7 @@ impl Outbound {
                 && self.bytes.saturating_add(bytes) <= limits.bytes)
     }
 
-    /// Keeps a stanza that is about to be sent, at `now` in unix milliseconds.
+    /// Queues a stanza that is about to be sent. `now` is in Unix milliseconds.
     pub fn sent(&mut self, delivery: Delivery, now: u64) {
         self.push(Unacknowledged {
             delivery,
@@ -125,7 +124,7 @@ impl Outbound {
         });
     }
 
-    /// The last `count` stanzas that were kept are older than the rest, and are sent first.
+    /// Moves the last `count` queued stanzas to the front, because they are older than the rest.
     pub fn put_first(&mut self, count: usize) {
         self.queue.rotate_right(count.min(self.queue.len()));
     }
@@ -140,7 +139,7 @@ impl Outbound {
     /// count is ignored (§4).
     ///
     /// # Errors
-    /// [`TooHigh`] when it was sent fewer.
+    /// Returns [`TooHigh`] if the client acknowledges more stanzas than it was sent.
     pub fn acknowledge(&mut self, handled: u32) -> Result<Vec<Unacknowledged>, TooHigh> {
         let news = handled.wrapping_sub(wire(self.acknowledged));
         let news = match usize::try_from(news) {
@@ -165,7 +164,7 @@ impl Outbound {
         Ok(acknowledged)
     }
 
-    /// Takes the first stanzas out. An empty queue keeps no memory.
+    /// Removes the first `count` stanzas from the queue. Frees the queue's memory if that empties it.
     fn take(&mut self, count: usize) -> Vec<Unacknowledged> {
         if count == self.queue.len() {
             mem::take(&mut self.queue).into()
@@ -181,8 +180,8 @@ impl Outbound {
         behind <= self.acknowledged.min(HALF)
     }
 
-    /// Whether to send `<r/>` after a batch: none is pending, and the queue gives a reason. Sent with other data, it
-    /// wakes no sleeping client (§8.2).
+    /// Whether to send `<r/>` after a batch: none is pending, and the queue is long or needs an acknowledgement. Sent
+    /// along with stanzas, it causes no extra wake-up of a sleeping client (§8.2).
     pub fn ask(&mut self, now: Instant, limits: &Limits) -> bool {
         let open = self.asked.is_some_and(|asked| !asked.answered);
         let reason = self.is_waited_for(limits) || self.queue.len() >= limits.ask_after_stanzas;
@@ -197,7 +196,7 @@ impl Outbound {
         true
     }
 
-    /// Whether the store, or a sender that needs room, waits for an acknowledgement.
+    /// Whether an acknowledgement is needed: to confirm a stored message, or to free room for more output.
     fn is_waited_for(&self, limits: &Limits) -> bool {
         self.awaited > 0 || self.bytes >= limits.ask_after_bytes.min(limits.bytes / 2)
     }
@@ -229,7 +228,7 @@ impl Outbound {
         }
     }
 
-    /// The action that is due at `now`.
+    /// Returns the timer action that is due at `now`: request an acknowledgement, time out, or nothing.
     pub fn due(&mut self, now: Instant, limits: &Limits) -> TimerAction {
         if self.deadline(limits).is_none_or(|deadline| now < deadline) {
             TimerAction::Nothing
@@ -310,7 +309,7 @@ impl Outbound {
 // === impl Unacknowledged ===
 
 impl Unacknowledged {
-    /// Whether the store waits for its acknowledgement.
+    /// Whether the stanza is a stored message, whose delivery must be confirmed to the store.
     fn is_awaited(&self) -> bool {
         self.delivery.custody.row().is_some()
     }

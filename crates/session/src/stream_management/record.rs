@@ -45,20 +45,20 @@ struct ResumptionMessage {
     detached: Option<u64>,
 }
 
-/// A stanza that waits for a client.
+/// The serialised form of a stanza that is queued for a client.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct UnacknowledgedMessage {
     /// The stanza as it is written to a client.
     #[prost(bytes = "vec", tag = "1")]
     xml: Vec<u8>,
-    /// The halves of the id of its row, if the log owes it.
+    /// The first half of a stored message's id, whose second half is `salt`. `None` if the stanza is not stored.
     #[prost(uint64, optional, tag = "2")]
     order: Option<u64>,
     #[prost(uint64, tag = "3")]
     sent: u64,
     #[prost(fixed64, tag = "4")]
     salt: u64,
-    /// It is a copy, and is not rerouted if undelivered.
+    /// Whether the stanza is a copy, such as a carbon, which is not rerouted if undelivered.
     #[prost(bool, tag = "5")]
     copy: bool,
 }
@@ -140,7 +140,7 @@ impl Resumption {
 }
 
 impl UnacknowledgedMessage {
-    /// A stanza that was sent at this moment, in unix milliseconds.
+    /// Serialises a stanza that was sent at `sent`, in Unix milliseconds.
     pub(crate) fn of(delivery: &Delivery, sent: u64) -> Self {
         let mut xml = Vec::with_capacity(delivery.stanza.size());
         delivery.stanza.write(&mut xml);

@@ -13,27 +13,27 @@ pub struct SmId(Box<str>);
 /// The new stream on which a client asks to resume.
 #[derive(Clone, Copy, Debug)]
 pub struct Requester<'a> {
-    /// Its account; `None` before authentication.
+    /// The account that the new stream is authenticated as; `None` before authentication.
     pub account: Option<&'a BareJid>,
-    /// Whether it has a resource.
+    /// Whether the new stream has already bound a resource.
     pub bound: bool,
 }
 
-/// The stream that is to be resumed, as far as it is known.
+/// What this node knows about the stream that a client asks to resume.
 #[derive(Clone, Copy, Debug)]
 pub enum PreviousStream<'a> {
     /// No stream has this id.
     Unknown,
-    /// It was not resumed in time.
+    /// The stream has ended, because it was not resumed in time.
     Expired {
-        /// The account that owned it.
+        /// The account that owned the stream.
         account: &'a BareJid,
         /// How many stanzas of the client were handled.
         handled: u32,
     },
-    /// It can be resumed.
+    /// The stream can still be resumed.
     Resumable {
-        /// The account that owns it.
+        /// The account that owns the stream.
         account: &'a BareJid,
     },
 }

@@ -55,7 +55,7 @@ impl Negotiation {
             );
         }
         if !self.is_offered(&mechanism) {
-            // §6.5.4 where TLS may make it available, else §6.5.7.
+            // TLS may make the mechanism available (RFC 6120 §6.5.4). If TLS is on, the mechanism is invalid (§6.5.7).
             let condition = match self.tls {
                 None if !mechanism.is_empty() => SaslCondition::EncryptionRequired,
                 _ => SaslCondition::InvalidMechanism,

@@ -11,10 +11,11 @@ use super::binding::is_for_host;
 use super::{Negotiation, State};
 use crate::effect::{Effect, PreAuthRequest};
 
-/// Extra time for a user to fill in a form (§3.1) before the next request or the login.
+/// Extra negotiation time for a user to fill in a registration form (XEP-0077 §3.1) before the next request or login.
 const FORM_TIME: Duration = Duration::from_secs(180);
 
-/// Number of requests that earn `FORM_TIME` without a registration. Keeps clients from holding a connection forever.
+/// Maximum number of requests that extend the negotiation timeout without a registration. Keeps clients from holding a
+/// connection forever.
 const MAX_FORM_EXTENSIONS: u8 = 10;
 
 impl Negotiation {
@@ -56,7 +57,7 @@ impl Negotiation {
         Self::refuse(&stanza, &error, effects);
     }
 
-    /// Sends the reply to the pending request.
+    /// Sends the reply to the pending IQ request of an unauthenticated client.
     pub(super) fn answered(
         &mut self,
         answer: Result<Option<Element>, StanzaError>,
@@ -82,7 +83,8 @@ impl Negotiation {
         }
     }
 
-    /// Returns `is_set` and the payload, if the host serves this request in the current state.
+    /// Returns whether an unauthenticated client's IQ is a `set`, and its payload. `None` if the host does not serve
+    /// the request in the current state.
     fn early_request(&self, request: &Stanza) -> Option<(bool, Element)> {
         let is_set = match request.kind {
             Kind::Iq(IqType::Set) => true,

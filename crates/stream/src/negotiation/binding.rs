@@ -68,7 +68,7 @@ impl Negotiation {
         request.from = None;
         self.binds = self.binds.saturating_add(1);
         if u32::from(self.binds) > 1 + self.config.bind_retries {
-            // §7.7.3.
+            // The client has used up its bind retries (RFC 6120 §7.7.3).
             return self.fail(
                 StreamFailure::exceeded(Limit::BindRetries, "too many requests to bind"),
                 now,
@@ -134,12 +134,12 @@ impl Negotiation {
     }
 }
 
-/// Whether it is addressed to the server or to the client's account.
+/// Whether the stanza is addressed to the server or to the client's account.
 fn is_for_server(stanza: &Stanza, account: &BareJid, host: &str) -> bool {
     is_for_host(stanza, host) || stanza.to.as_ref() == Some(account.as_jid())
 }
 
-/// Whether it is addressed to the server.
+/// Whether the stanza is addressed to the server.
 pub(super) fn is_for_host(stanza: &Stanza, host: &str) -> bool {
     let to = stanza.to.as_ref();
     to.is_none_or(|to| to.is_bare() && to.as_str() == host)

@@ -50,14 +50,14 @@ impl Negotiation {
         self.await_end(takes_stanzas, now);
     }
 
-    /// The client ended its side; the server ends its own, and the connection.
+    /// Handles the client's `</stream:stream>`: closes the server's stream, and then the connection.
     pub(super) fn peer_closed(&mut self, effects: &mut Vec<Effect>) {
         effects.push(Effect::Closing(Ending::ByPeer));
         effects.push(Effect::Send(Bytes::from_static(END)));
         self.disconnect(effects);
     }
 
-    /// The client reports an error; both sides end the stream (§4.9.1.1).
+    /// Handles a client's stream error: closes the server's stream and waits for the client's end tag (§4.9.1.1).
     pub(super) fn peer_failed(
         &mut self,
         error: StreamError,
@@ -101,7 +101,7 @@ impl Negotiation {
                 effects.push(Effect::Send(Bytes::from_static(b" ")));
                 self.since = now;
             }
-            // §4.4, rule 3.
+            // The client did not close its stream in time, so disconnect (RFC 6120 §4.4, rule 3).
             State::Closing { .. } => self.disconnect(effects),
             State::Handshake => self.abandon(effects),
             _ => self.fail(StreamCondition::ConnectionTimeout.into(), now, effects),

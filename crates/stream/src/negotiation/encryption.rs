@@ -30,7 +30,7 @@ impl Negotiation {
         self.state = State::Handshake;
     }
 
-    /// §5.4.2.2: a failure, the end of the stream, and the end of the connection.
+    /// Refuses STARTTLS: sends `<failure/>`, then closes the stream and the connection (RFC 6120 §5.4.2.2).
     fn refuse_starttls(&mut self, effects: &mut Vec<Effect>) {
         let mut out = tls_element("failure").to_vec();
         out.extend_from_slice(super::closing::END);

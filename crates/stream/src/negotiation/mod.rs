@@ -30,15 +30,15 @@ use crate::limit::Limit;
 use crate::offer::Offer;
 use crate::service::{Service, TlsFacts};
 
-/// Approximate maximum number of effects from one call of [`Negotiation::receive`].
+/// Approximate maximum number of actions, mostly stanzas, that one call of [`Negotiation::receive`] produces.
 const MAX_EFFECTS_PER_CALL: usize = 64;
 
 /// How a connection starts TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Security {
-    /// It begins without TLS (RFC 6120 §5).
+    /// The connection begins in plain text, with this STARTTLS policy (RFC 6120 §5).
     StartTls(StartTls),
-    /// It begins with a TLS handshake (XEP-0368).
+    /// The connection begins with a TLS handshake (XEP-0368).
     DirectTls,
 }
 
@@ -56,7 +56,7 @@ pub struct Negotiation {
     state: State,
     /// Details of the TLS session, once it is established.
     tls: Option<Box<TlsFacts>>,
-    /// The stream that was opened last, until it is replaced by another one (§4.3.3).
+    /// Attributes of the most recently opened stream, until a stream restart replaces it (§4.3.3).
     stream: Option<OpenStream>,
     /// The SASL mechanisms offered on this stream.
     offered: Option<Arc<Offer>>,
@@ -71,7 +71,7 @@ pub struct Negotiation {
     binds: u8,
     /// Host to redirect the client to, as soon as a redirect may be sent.
     redirect: Option<Box<str>>,
-    /// Whether frames may remain in the buffer because the last call reached its effect limit.
+    /// Whether frames may remain in the buffer because the last call stopped at `MAX_EFFECTS_PER_CALL`.
     has_more: bool,
     /// Time of the last input or keepalive. Before binding, the start of the negotiation timeout.
     since: Instant,
@@ -88,43 +88,44 @@ struct OpenStream {
     namespaces: StreamNamespaces,
 }
 
-/// State of the negotiation. Each variant documents the event that it waits for.
+/// State of a client stream's negotiation.
 #[derive(Debug)]
 enum State {
-    /// The end of a TLS handshake.
+    /// Waiting for the TLS handshake to complete.
     Handshake,
-    /// A stream header.
+    /// Waiting for the client's stream header.
     Header,
-    /// The client's choice among the features.
+    /// Waiting for the client to choose among the stream features.
     Features,
-    /// The reply to this pre-authentication request.
+    /// Waiting for the server's reply to this IQ request of an unauthenticated client.
     AwaitingReply(Box<Stanza>),
-    /// The authenticator; then, after a challenge, the client.
+    /// Waiting for the authenticator's reply to a SASL request.
     Authenticating,
+    /// Waiting for the client's response to a SASL challenge.
     Challenged,
-    /// The owner's next `receive` call. The owner may move the connection to another thread first.
+    /// Authenticated, and waiting for the next `receive` call. The connection may move to another thread first.
     Authenticated,
-    /// The result of an inline bind or resume request (XEP-0388).
+    /// Waiting for the result of an inline bind or resume request (XEP-0388).
     Inlining,
-    /// The answer to this request to bind a resource.
+    /// Waiting for the result of this request to bind a resource.
     Binding(Box<Stanza>),
-    /// The answer to a request to resume another stream (XEP-0198 §5).
+    /// Waiting for the result of a request to resume an earlier stream (XEP-0198 §5).
     Resuming,
-    /// Stanzas.
+    /// A resource is bound, and stanzas are being exchanged.
     Bound,
-    /// The client's end tag, after ours was sent. Stanzas may still be accepted until then.
+    /// The server has sent its end tag and waits for the client's. Stanzas may still be accepted until then.
     Closing {
         deadline: Instant,
         takes_stanzas: bool,
     },
-    /// No further event.
+    /// The stream has ended, and all further input is ignored.
     Closed,
 }
 
 // === impl Negotiation ===
 
 impl Negotiation {
-    /// A stream on a connection that was just accepted.
+    /// Starts the negotiation on a connection that was just accepted.
     pub fn new(
         config: Arc<Config>,
         service: Arc<dyn Service>,
@@ -195,7 +196,7 @@ impl Negotiation {
         self.read(now, effects);
     }
 
-    /// When [`Input::Tick`] is due, unless something happens before.
+    /// The time of the next timeout or keepalive, at which the caller must send [`Input::Tick`].
     pub fn deadline(&self) -> Option<Instant> {
         match self.state {
             State::Bound => self.since.checked_add(self.config.keepalive()?),
@@ -213,7 +214,7 @@ impl Negotiation {
         self.has_more && self.reads()
     }
 
-    /// Whether the owner should read from the connection. Otherwise input would only be buffered.
+    /// Whether the caller should read from the socket. Otherwise input would only be buffered.
     pub fn wants_input(&self) -> bool {
         self.reads() || matches!(self.state, State::Handshake)
     }
@@ -278,7 +279,7 @@ impl Negotiation {
         }
     }
 
-    /// Processes buffered frames while the state and the effect limit allow it.
+    /// Processes buffered frames until the state pauses reading or `MAX_EFFECTS_PER_CALL` is reached.
     fn read(&mut self, now: Instant, effects: &mut Vec<Effect>) {
         let enough = effects.len().saturating_add(MAX_EFFECTS_PER_CALL);
         self.has_more = false;
@@ -318,7 +319,7 @@ impl Negotiation {
                 self.stanza(bytes, now, effects);
             }
             (State::Closing { .. }, Frame::End) => self.disconnect(effects),
-            // XEP-0388 §"During Authentication": even white space is forbidden.
+            // During a SASL2 exchange even white space is forbidden (XEP-0388 §"During Authentication").
             (_, Frame::Whitespace) if self.is_exchanging() => {
                 self.fail(StreamCondition::NotAuthorized.into(), now, effects);
             }
@@ -353,7 +354,7 @@ impl Negotiation {
                 effects.push(Effect::Stanza(stanza));
             }
             Err(ParseError::Stanza(fault)) => effects.push(Effect::StanzaFault(fault)),
-            // §4.8.3, §4.8.4: the handling depends on the element's namespace.
+            // Not a client stanza after all. Handle it as another element, by its namespace (RFC 6120 §4.8.3, §4.8.4).
             Err(ParseError::UnsupportedStanzaType | ParseError::InvalidNamespace) => {
                 self.element(bytes, now, effects);
             }
@@ -377,11 +378,11 @@ impl Negotiation {
         };
         match (element.namespace(), element.name()) {
             (ns::STREAM, "error") => self.peer_failed(StreamError::parse(&element), now, effects),
-            // §4.8.5: elements in the content namespace must not have a prefix.
-            // XEP-0388 §"During Authentication".
+            // During a SASL2 exchange only SASL2 elements are allowed (XEP-0388 §"During Authentication").
             (namespace, _) if self.is_exchanging() && namespace != ns::SASL2 => {
                 self.fail(StreamCondition::NotAuthorized.into(), now, effects);
             }
+            // Elements in the content namespace must not have a prefix (RFC 6120 §4.8.5).
             (ns::CLIENT, _) if has_prefix(&bytes) => {
                 self.fail(StreamCondition::BadNamespacePrefix.into(), now, effects);
             }
@@ -389,7 +390,7 @@ impl Negotiation {
                 self.early(bytes, &element, now, effects);
             }
             (ns::CLIENT, _) => self.unsupported(now, effects),
-            // §4.8.3: the content namespaces of other streams, and none at all.
+            // `jabber:server` and the empty namespace are invalid on a client stream (RFC 6120 §4.8.3).
             (ns::SERVER | "", _) => {
                 self.fail(StreamCondition::InvalidNamespace.into(), now, effects);
             }
@@ -399,7 +400,7 @@ impl Negotiation {
             (ns::CLIENT_STATE, "active" | "inactive") if self.is_bound() => {
                 effects.push(Effect::Nonza(element));
             }
-            // Offered after authentication (XEP-0352, "Discovering support"), but has no effect before binding.
+            // Client state indication is offered after authentication (XEP-0352), but has no effect before binding.
             (ns::CLIENT_STATE, "active" | "inactive") if self.account.is_some() => {}
             (ns::SASL2, _) if !self.is_bound() => self.sasl2(&element, now, effects),
             _ => self.unsupported(now, effects),

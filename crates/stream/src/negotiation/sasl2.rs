@@ -37,7 +37,8 @@ impl Negotiation {
         let Some(request) = Request::read(element, from) else {
             return self.unsupported(now, effects);
         };
-        // §"Multiple Authentication". SASL2 is not offered without TLS (§"Security Considerations").
+        // Refuse a second authentication (XEP-0388 §"Multiple Authentication"), and SASL2 without TLS (§"Security
+        // Considerations").
         if self.account.is_some() || self.tls.is_none() {
             return self.fail(StreamCondition::NotAuthorized.into(), now, effects);
         }
@@ -66,7 +67,7 @@ impl Negotiation {
         self.extended.is_some() && matches!(self.state, State::Challenged)
     }
 
-    /// `<authenticate/>`.
+    /// Handles `<authenticate/>`, which starts a SASL2 exchange.
     fn authenticate_extended(
         &mut self,
         request: Authenticate,
