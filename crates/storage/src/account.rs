@@ -1,4 +1,4 @@
-//! Storage trait for entities and account credentials.
+//! Storage trait that creates, lists and deletes accounts, rooms and pubsub services, and stores credentials.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -7,10 +7,10 @@ use crate::credentials::Credentials;
 use crate::entity::Entity;
 use crate::error::StoreError;
 
-/// Result of creating an entity.
+/// Result of creating an account, room or pubsub service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Created {
-    /// The entity was created.
+    /// The account, room or pubsub service was created.
     New,
     /// The address is already in use; nothing was changed.
     Exists,
@@ -19,16 +19,16 @@ pub enum Created {
 /// Stores the accounts, rooms and pubsub services of all domains.
 #[async_trait]
 pub trait AccountStore: Send + Sync {
-    /// Creates entities, all in one step; the results are in their order.
+    /// Creates accounts, rooms or pubsub services in one step. Returns one result for each, in the same order.
     async fn create_entities(
         &self,
         entities: Vec<(BareJid, Entity)>,
     ) -> Result<Vec<Created>, StoreError>;
 
-    /// The entity at this address, if there is one.
+    /// Looks up whether an account, a room or a pubsub service has this address; `None` if the address is unused.
     async fn entity(&self, address: &BareJid) -> Result<Option<Entity>, StoreError>;
 
-    /// [`Self::create_entities`] for accounts. Adapters do not implement this.
+    /// Creates accounts by calling [`Self::create_entities`]. Storage backends do not override this method.
     async fn create_accounts(
         &self,
         accounts: Vec<(BareJid, Credentials)>,
@@ -38,7 +38,8 @@ pub trait AccountStore: Send + Sync {
         self.create_entities(entities).await
     }
 
-    /// The credentials of an account; `None` if there is no account at this address. Adapters do not implement this.
+    /// Reads the credentials of an account; `None` if there is no account at this address. Storage backends do not
+    /// override this method.
     async fn credentials(&self, account: &BareJid) -> Result<Option<Credentials>, StoreError> {
         Ok(match self.entity(account).await? {
             Some(Entity::Account(credentials)) => Some(credentials),
@@ -65,10 +66,10 @@ pub trait AccountStore: Send + Sync {
     /// Removes an account and everything that is stored for it; `false` when there is no such account.
     async fn delete_account(&self, account: &BareJid) -> Result<bool, StoreError>;
 
-    /// Whether there is such an account.
+    /// Whether the account exists in the store.
     async fn account_exists(&self, account: &BareJid) -> Result<bool, StoreError>;
 
-    /// Up to `limit` accounts of `host` in the order of their localparts, those after `after`.
+    /// Lists up to `limit` accounts of `host`, sorted by localpart and starting after the localpart `after`.
     async fn list_accounts(
         &self,
         host: &str,

@@ -18,50 +18,50 @@ use crate::roster::Roster;
 /// All stored data of an account, except its message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccountCopy {
-    /// The account.
+    /// The bare JID of the account.
     pub account: BareJid,
-    /// Its kind, and the credentials of an account.
+    /// Whether the JID belongs to an account (with its credentials), a room or a pubsub service.
     pub entity: Entity,
-    /// Its roster.
+    /// The account's roster.
     pub roster: Roster,
-    /// Its records of all kinds, in the order of kind and name.
+    /// The account's records of all kinds, sorted by kind and name.
     pub data: Vec<DatumCopy>,
 }
 
-/// A record with its search terms.
+/// Backup of one account record, with the search terms under which it is indexed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DatumCopy {
-    /// The record.
+    /// The record's kind, name and content.
     pub datum: Datum,
     /// Search terms as sorted (field, text) pairs.
     pub terms: Vec<(String, String)>,
 }
 
-/// A log row with all its stored fields.
+/// Backup of one stored message, with all fields that the message log keeps for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowCopy {
-    /// The row.
+    /// The stored message with its id and metadata.
     pub row: Row,
-    /// Digest of the id that the sender gave the message; `None` if the row is not archived.
+    /// Digest of the `id` that the sender gave the message; `None` if the message is not archived.
     pub origin: Option<Origin>,
 }
 
-/// One page of an exported log.
+/// One page of messages exported from an account's message log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogPart {
-    /// The rows in order.
+    /// The exported messages, oldest first.
     pub rows: Vec<RowCopy>,
-    /// Ids of the unreadable rows, in order.
+    /// Ids of the messages that cannot be read, oldest first.
     pub damaged: Vec<RowId>,
 }
 
 /// Reads accounts for a backup.
 #[async_trait]
 pub trait ExportAccounts: Send + Sync {
-    /// The hosts that have accounts, in order, whether they are served or not.
+    /// Lists the hosts that have stored accounts, sorted, including hosts that the server no longer serves.
     async fn hosts(&self) -> Result<Vec<String>, StoreError>;
 
-    /// Up to `limit` accounts of `host` in the order of their localparts, those after `after`.
+    /// Lists up to `limit` accounts of `host`, sorted by localpart and starting after the localpart `after`.
     async fn accounts(
         &self,
         host: &str,
@@ -73,16 +73,17 @@ pub trait ExportAccounts: Send + Sync {
     async fn account(&self, account: &BareJid) -> Result<Option<AccountCopy>, StoreError>;
 }
 
-/// Reads logs for a backup.
+/// Reads message logs for a backup.
 #[async_trait]
 pub trait ExportLogs: Send + Sync {
-    /// The id of the last row ever appended to a log, even if it has been removed. Call this first.
+    /// The id of the last message ever appended to the account's message log, even if that message has been removed.
+    /// Call this before exporting pages.
     async fn log_end(&self, account: &BareJid) -> Result<Option<RowId>, StoreError>;
 
-    /// The next page ([`PAGE_BYTES`](crate::message_log::PAGE_BYTES)) of archived or owed rows after `after`; empty
-    /// at the end.
+    /// Exports the next page ([`PAGE_BYTES`](crate::message_log::PAGE_BYTES)) of archived or undelivered messages
+    /// after the id `after`. The page is empty at the end of the message log.
     ///
-    /// The pages include every retained row whose append was acknowledged before the call to [`Self::log_end`].
+    /// The pages include every retained message whose append was acknowledged before the call to [`Self::log_end`].
     async fn log_part(
         &self,
         account: &BareJid,
@@ -93,15 +94,15 @@ pub trait ExportLogs: Send + Sync {
 /// Restores accounts from a backup.
 #[async_trait]
 pub trait ImportAccounts: Send + Sync {
-    /// Atomically creates an account with all its data.
+    /// Imports an account: atomically creates it with all its data.
     async fn put_account(&self, account: AccountCopy) -> Result<Created, StoreError>;
 }
 
 /// Restores message logs from a backup.
 #[async_trait]
 pub trait ImportLogs: Send + Sync {
-    /// Appends rows with their original ids, in order. Later ids will be above these and above `end`. The log must
-    /// not have a home.
+    /// Imports messages with their original ids, in order. Later ids will be above these and above `end`. No home may
+    /// have the account's message log open.
     async fn put_rows(
         &self,
         account: &BareJid,
@@ -113,18 +114,18 @@ pub trait ImportLogs: Send + Sync {
 // === impl LogPart ===
 
 impl LogPart {
-    /// The last id of this page: the cursor for the next one.
+    /// The highest message id in this page, which is the cursor for the next page.
     pub fn last(&self) -> Option<RowId> {
         let read = self.rows.last().map(|copy| copy.row.id);
         read.max(self.damaged.last().copied())
     }
 }
 
-/// An uploaded file that is being copied.
+/// An uploaded file that is being copied to or from a backup.
 pub struct FileCopy<'a> {
-    /// Its length in bytes.
+    /// Size of the file in bytes.
     pub size: u64,
-    /// Its content.
+    /// Content of the file, as a stream of chunks.
     pub bytes: BoxStream<'a, Result<Bytes, StoreError>>,
 }
 
@@ -134,7 +135,7 @@ pub trait CopyFiles: Send + Sync {
     /// The names of an account's files.
     async fn list(&self, account: &BareJid) -> Result<Vec<String>, StoreError>;
 
-    /// Opens a file; `None` if it is gone.
+    /// Opens an uploaded file for reading; `None` if the file no longer exists.
     async fn read(
         &self,
         account: &BareJid,

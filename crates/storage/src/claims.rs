@@ -1,4 +1,4 @@
-//! Claims and announcements, which nodes that share a store use before they have found each other.
+//! Small shared values in the store, through which nodes form a cluster before they are connected to each other.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,10 +8,12 @@ use async_trait::async_trait;
 
 use crate::error::StoreError;
 
-/// Named values that all nodes see. The first writer decides a claim, the last writer an announcement.
+/// Named values that all nodes of a shared store see. A claim keeps the value of its first writer; an announcement has
+/// the value of its last writer and expires.
 #[async_trait]
 pub trait ClaimStore: fmt::Debug + Send + Sync {
-    /// Sets the value unless the name has one, and returns the current value. All callers get the same result.
+    /// Sets the claim `name` unless it already has a value, and returns the claim's current value. All callers get the
+    /// same result.
     async fn claim(&self, name: &str, value: &str) -> Result<String, StoreError>;
 
     /// The value of a claim, if it is set.

@@ -8,22 +8,22 @@ use std::fmt;
 /// Times are seconds since 1970-01-01T00:00:00Z.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
-    /// Salt of the account's password when the client last proved it or got a token. A password change invalidates
-    /// that proof and those tokens.
+    /// Salt of the account's password when the client last authenticated with it or got a token. A password change
+    /// alters the salt, which invalidates that authentication and those tokens.
     pub salt: Vec<u8>,
-    /// When it first logged in.
+    /// Time of the client's first login.
     pub first_seen: u64,
-    /// When it logged in last, give or take an hour.
+    /// Time of the client's last login, accurate to about an hour.
     pub last_seen: u64,
     /// The name of the software, as the client gave it.
     pub software: Option<String>,
     /// The name of the device, as the client gave it.
     pub device: Option<String>,
-    /// Whether the client has authenticated with the password that has this salt.
+    /// Whether the client has authenticated with the password that `salt` identifies.
     pub knows_password: bool,
-    /// The token that the client has used.
+    /// The current login token: the one with which the client has already logged in.
     pub current: Option<Token>,
-    /// The newest token, issued but not used yet.
+    /// The newest login token, which was issued to the client but is still unused.
     pub fresh: Option<Token>,
 }
 
@@ -32,13 +32,13 @@ pub struct Client {
 pub struct Token {
     /// Seed from which the token is derived with the server's secret.
     pub seed: Vec<u8>,
-    /// The only SASL mechanism that it is valid for.
+    /// The only SASL mechanism with which the token can be used.
     pub mechanism: String,
-    /// When it was issued.
+    /// When the token was issued, in seconds since the Unix epoch.
     pub issued: u64,
-    /// When it expires.
+    /// When the token expires, in seconds since the Unix epoch.
     pub expires: u64,
-    /// The highest replay counter that the client has sent with it, if any.
+    /// The highest replay counter that the client has sent with this token, if any.
     pub count: u64,
 }
 

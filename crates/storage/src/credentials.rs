@@ -14,9 +14,9 @@ pub enum ScramHash {
 /// SCRAM keys for one hash. They can verify a client but not impersonate it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct ScramKeys {
-    /// The salt.
+    /// The salt with which the password was hashed.
     pub salt: Vec<u8>,
-    /// The iteration count.
+    /// The PBKDF2 iteration count with which the password was hashed.
     pub iterations: u32,
     /// `StoredKey` (RFC 5802 §3).
     pub stored_key: Vec<u8>,
@@ -28,18 +28,18 @@ pub struct ScramKeys {
 /// (XEP-0480).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credentials {
-    /// SCRAM-SHA-1.
+    /// Keys for SCRAM-SHA-1.
     pub sha1: ScramKeys,
-    /// SCRAM-SHA-256.
+    /// Keys for SCRAM-SHA-256.
     pub sha256: ScramKeys,
-    /// SCRAM-SHA-512.
+    /// Keys for SCRAM-SHA-512.
     pub sha512: ScramKeys,
 }
 
 // === impl Credentials ===
 
 impl Credentials {
-    /// The salt of the first keys present. It changes with the password, and so identifies it.
+    /// The salt of the first hash that has keys. The salt changes with the password, and so identifies the password.
     pub fn salt(&self) -> &[u8] {
         let mut all = [&self.sha1, &self.sha256, &self.sha512].into_iter();
         let first = all.find(|keys| !keys.is_missing());

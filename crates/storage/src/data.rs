@@ -1,7 +1,7 @@
 //! Small records that features keep for an account: private XML, a vCard, a block list.
 //!
 //! Each feature has its own record kinds, and the store treats their contents as opaque. A new feature therefore
-//! needs no change in any adapter.
+//! needs no change in any storage backend.
 
 use async_trait::async_trait;
 use rookery_stanza::BareJid;
@@ -10,23 +10,23 @@ use crate::Fence;
 use crate::error::StoreError;
 use crate::roster::Roster;
 
-/// One record of an account.
+/// A small value that a feature stores for an account, such as a vCard or a block list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Datum {
-    /// The kind of record; each belongs to one feature.
+    /// The kind of record, such as `vcard`. Each kind belongs to one feature.
     pub kind: String,
-    /// Its name, unique within its kind; empty for kinds with one record per account.
+    /// The record's name, unique within its kind; empty for kinds with one record per account.
     pub name: String,
-    /// Its content: a [`Record`](crate::record::Record) of the feature.
+    /// The record's content, which the feature has encoded as a [`Record`](crate::record::Record).
     pub value: Vec<u8>,
 }
 
 /// A search term of a record. Searches cover all accounts of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term {
-    /// The field, such as `nick`.
+    /// The searchable field, such as `nick`.
     pub field: &'static str,
-    /// Its text, normalised by the feature so that matching is a plain comparison.
+    /// The field's text, normalised by the feature so that matching is a plain comparison.
     pub text: String,
 }
 
@@ -35,25 +35,25 @@ pub struct Term {
 pub enum DataWrite {
     /// Inserts a record, or replaces the one with the same kind and name.
     Put {
-        /// The kind.
+        /// The kind of the record to write.
         kind: &'static str,
-        /// The name.
+        /// The name of the record to write.
         name: String,
-        /// The content.
+        /// The record's new content.
         value: Vec<u8>,
-        /// Its search terms, which replace the previous ones.
+        /// The record's search terms, which replace the previous ones.
         terms: Vec<Term>,
     },
     /// Removes a record and its search terms, if it exists.
     Remove {
-        /// The kind.
+        /// The kind of the record to remove.
         kind: &'static str,
-        /// The name.
+        /// The name of the record to remove.
         name: String,
     },
     /// Removes all records of a kind.
     Clear {
-        /// The kind.
+        /// The kind whose records are removed.
         kind: &'static str,
     },
 }
@@ -63,7 +63,7 @@ pub enum DataWrite {
 pub struct DataUpdate {
     /// The owner of the records.
     pub account: BareJid,
-    /// The changes in order.
+    /// The record changes, which are applied in this order.
     pub writes: Vec<DataWrite>,
     /// Quota for all of the account's records, in bytes, including their names. An update that shrinks them is always
     /// allowed.
@@ -77,20 +77,20 @@ pub enum DataWritten {
     Done,
     /// There is no such account (any more); nothing was changed.
     NoSuchAccount,
-    /// The account's records would exceed the limit; nothing was changed.
+    /// The account's records would exceed its quota; nothing was changed.
     Full,
 }
 
 /// The stored state that an account's home keeps in memory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccountState {
-    /// Its roster; an empty one if nothing was stored.
+    /// The account's roster; empty if none was stored.
     pub roster: Roster,
-    /// The records of the kinds that were asked for, in the order of kind and name.
+    /// The account's records of the requested kinds, sorted by kind and name.
     pub data: Vec<Datum>,
 }
 
-/// The records of all accounts.
+/// Reads, updates and searches the records that features store for accounts.
 #[async_trait]
 pub trait DataStore: Send + Sync {
     /// Loads a consistent snapshot of the roster and the records of these kinds. `None` if the account does not
@@ -109,7 +109,8 @@ pub trait DataStore: Send + Sync {
         name: Option<&str>,
     ) -> Result<Vec<Datum>, StoreError>;
 
-    /// Applies an update. A single-node store ignores the fence.
+    /// Applies an update to an account's records, unless `fence` shows that the writer is an outdated home. A
+    /// single-node store ignores `fence`.
     async fn update_data(
         &self,
         update: DataUpdate,

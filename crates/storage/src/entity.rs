@@ -4,7 +4,7 @@ use std::fmt;
 
 use crate::credentials::Credentials;
 
-/// An account, room or pubsub service. Each has an address, records and a message log.
+/// The kind of a stored entity: an account, a room or a pubsub service. Each has a JID, records and a message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Entity {
     /// A user's account.
@@ -16,7 +16,7 @@ pub enum Entity {
 }
 
 impl Entity {
-    /// Its credentials, if it is an account.
+    /// The account's credentials; `None` for a room or a pubsub service.
     pub fn credentials(&self) -> Option<&Credentials> {
         match self {
             Self::Account(credentials) => Some(credentials),

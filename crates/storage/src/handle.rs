@@ -1,4 +1,4 @@
-//! Opens an entity for its home, and fences the homes before it.
+//! Opens an account, room or pubsub service (an *entity*) for its home, and locks out the entity's earlier homes.
 //!
 //! Every write carries a [`Fence`]. A home gets its fence by opening the entity. The store rejects the write once a
 //! home with a later epoch has opened the entity, because that home has already read it.
@@ -11,34 +11,36 @@ use rookery_stanza::BareJid;
 use crate::message_log::{Appended, LogWriter, MessageLog, NewMessage, Opened, RowId, Tail};
 use crate::{AccountState, Created, DataUpdate, DataWrite, DataWritten, Entity, Store, StoreError};
 
-/// The condition under which the store accepts a write.
+/// Fencing token of a write: the epoch of the writing home. The store rejects the write if a newer home has taken
+/// over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fence(u64);
 
-/// The accounts, rooms and pubsub services of a store. Cheap to clone.
+/// The store and the message log that together hold all accounts, rooms and pubsub services. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Entities {
     /// Credentials, rosters and records.
     pub store: Arc<dyn Store>,
-    /// Message logs, which also keep the epochs.
+    /// The message logs, each of which also stores the epoch (fencing token) of its current home.
     pub log: Arc<dyn MessageLog>,
 }
 
-/// The result of opening an entity.
+/// Result of opening an account, room or pubsub service for its home.
 #[derive(Debug)]
 pub enum Opening {
-    /// Its state and the end of its log. No earlier home can change them any more.
+    /// The stored roster and records, and the end of the message log. No earlier home can change them any more.
     Found(AccountState, Tail),
-    /// It does not exist. Nothing was written.
+    /// No account, room or pubsub service has this address. Nothing was written.
     Missing,
-    /// A later home has opened it.
+    /// A newer home has already taken over the account, room or pubsub service.
     Fenced {
-        /// The epoch of that home.
+        /// The epoch (fencing token) of the newer home.
         epoch: u64,
     },
 }
 
-/// Writes one entity under the fence of its home. Cheap to clone.
+/// Writes the records and messages of one account, room or pubsub service with its home's fencing token. Cheap to
+/// clone.
 #[derive(Clone, Debug)]
 pub struct Handle(Arc<HandleInner>);
 
@@ -48,22 +50,23 @@ struct HandleInner {
     entity: BareJid,
     kind: Entity,
     fence: Fence,
-    /// A node without a cluster adopts the epoch that a former cluster left in the log.
+    /// Assigns ids and the epoch to appended messages. A node without a cluster adopts the epoch that a former cluster
+    /// left in the message log.
     writer: Mutex<LogWriter>,
 }
 
 // === impl Fence ===
 
 impl Fence {
-    /// No condition: for a node without a cluster, and for writers that are not the entity's home.
+    /// Disables fencing: for a node without a cluster, and for writers that are not the home of the data they write.
     pub const NONE: Self = Self(0);
 
-    /// The fence of a home with this epoch. Epochs start at 1.
+    /// The fencing token for writes by the home with this epoch. Epochs start at 1.
     pub fn at(epoch: u64) -> Self {
         Self(epoch)
     }
 
-    /// The epoch of the home, unless this is [`Self::NONE`].
+    /// The epoch of the writing home; `None` if fencing is disabled ([`Self::NONE`]).
     pub fn epoch(self) -> Option<u64> {
         (self.0 > 0).then_some(self.0)
     }
@@ -72,7 +75,7 @@ impl Fence {
 // === impl Entities ===
 
 impl Entities {
-    /// Fences earlier homes, then reads the roster and the records of these kinds.
+    /// Locks out earlier homes of `entity`, then reads its roster and its records of the given kinds.
     ///
     /// # Errors
     /// The store fails.
@@ -82,7 +85,8 @@ impl Entities {
         fence: Fence,
         kinds: &[&'static str],
     ) -> Result<Opening, StoreError> {
-        // Opening a log creates it, so check first: stanzas can be addressed to any name.
+        // Opening a message log creates it, so check first that the address exists. Otherwise a stanza to any made-up
+        // address would leave a message log behind.
         if fence != Fence::NONE && !self.store.account_exists(entity).await? {
             return Ok(Opening::Missing);
         }
@@ -95,7 +99,7 @@ impl Entities {
         fence: Fence,
         kinds: &[&'static str],
     ) -> Result<Opening, StoreError> {
-        // Read the log first, so that a missing account costs the same store calls as an existing one.
+        // Read the message log first, so that a missing account costs the same store calls as an existing one.
         let tail = match fence.epoch() {
             None => self.log.tail(entity).await?,
             Some(epoch) => match self.log.open(entity, epoch).await? {
@@ -111,10 +115,11 @@ impl Entities {
 // === impl Handle ===
 
 impl Handle {
-    /// Opens an entity of this kind, and returns its state unless it does not exist.
+    /// Opens the account, room or pubsub service at `entity` for writing. Also returns its stored state, or `None` if
+    /// it does not exist yet.
     ///
     /// # Errors
-    /// The store fails, a later home has opened the entity, or the address belongs to an entity of another kind.
+    /// The store fails, a newer home has taken over, or the address belongs to an entity of another kind.
     pub async fn open(
         entities: Entities,
         entity: BareJid,
@@ -142,29 +147,29 @@ impl Handle {
         Ok((Self(Arc::new(inner)), state))
     }
 
-    /// The address of the entity.
+    /// The JID of the account, room or pubsub service that this writer writes.
     pub fn entity(&self) -> &BareJid {
         &self.0.entity
     }
 
-    /// Creates the entity, which was missing when it was opened.
+    /// Creates the account, room or pubsub service, which did not exist when this writer was opened.
     ///
     /// # Errors
-    /// The store fails, this home is fenced, or another writer has created the entity since.
+    /// The store fails, a newer home has taken over, or another writer has created the entity in the meantime.
     pub async fn create(&self) -> Result<(), StoreError> {
         let tail = self.renew_fence().await?;
         self.0.writer.lock().continue_after(tail.last);
         let entity = vec![(self.0.entity.clone(), self.0.kind.clone())];
         match self.0.entities.store.create_entities(entity).await?[..] {
             [Created::New] => Ok(()),
-            _ => Err(unavailable("it was created by another writer")),
+            _ => Err(unavailable("another writer has already created this JID")),
         }
     }
 
-    /// Removes the entity with its records and its log.
+    /// Deletes the account, room or pubsub service with its records and its message log.
     ///
     /// # Errors
-    /// The store fails, or this home is fenced.
+    /// The store fails, or a newer home has taken over.
     pub async fn destroy(&self) -> Result<(), StoreError> {
         self.renew_fence().await?;
         let Entities { store, log } = &self.0.entities;
@@ -173,10 +178,10 @@ impl Handle {
         store.delete_account(&self.0.entity).await.map(drop)
     }
 
-    /// Changes records, all or none. Afterwards they may have at most `limit` bytes.
+    /// Applies the record changes atomically, unless the records would then exceed `limit` bytes.
     ///
     /// # Errors
-    /// The store fails, or this home is fenced.
+    /// The store fails, or a newer home has taken over.
     pub async fn update(
         &self,
         writes: Vec<DataWrite>,
@@ -191,10 +196,10 @@ impl Handle {
         store.update_data(update, self.0.fence).await
     }
 
-    /// Appends messages to the log. Returns the row of each, and whether it is a duplicate.
+    /// Appends messages to the message log. Returns the id of each stored message, and whether it was a duplicate.
     ///
     /// # Errors
-    /// The store fails, or this home is fenced. Any of the messages may have been appended.
+    /// The store fails, or a newer home has taken over. Any of the messages may have been appended.
     pub async fn append(
         &self,
         messages: Vec<NewMessage>,
@@ -213,13 +218,18 @@ impl Handle {
                     Appended::At(id) => appended.push((id, false)),
                     Appended::Repeat(id) => appended.push((id, true)),
                     Appended::Fenced { epoch } => fenced = Some(epoch),
-                    Appended::OutOfOrder { .. } => return Err(unavailable("its log has changed")),
+                    Appended::OutOfOrder { .. } => {
+                        return Err(unavailable("the message log changed after it was opened"));
+                    }
                 }
             }
             match fenced {
                 None => return Ok(appended),
-                // After a failover the store may have an older epoch. Opening again restores it.
-                Some(epoch) if epoch <= own => return Err(unavailable("its epoch was lost")),
+                // After a failover the store may have an older epoch than this home. Opening the message log again
+                // restores the epoch.
+                Some(epoch) if epoch <= own => {
+                    return Err(unavailable("the message log has lost this home's epoch"));
+                }
                 Some(_) if self.0.fence != Fence::NONE => return Err(StoreError::Fenced),
                 Some(epoch) => self.0.writer.lock().set_epoch(epoch),
             }

@@ -1,8 +1,7 @@
-//! The list of all kinds of records, which ties a new kind to the tests of backup, deletion and upgrade.
+//! The list of all record kinds. It forces each new kind to be covered by the tests of backup, deletion and upgrade.
 //!
 //! A debug build of the embedded store refuses to write a kind that is not listed, and `crates/server/tests/all_data`
-//! fails until
-//! its fixture has a record of each listed kind.
+//! fails until its fixture has a record of each listed kind.
 
 /// Every kind of record that the server stores.
 pub const ALL: &[&str] = &[
@@ -34,7 +33,7 @@ pub const ALL: &[&str] = &[
     "vcard_avatar",
 ];
 
-/// Whether `kind` is in [`ALL`], or is one of the two that the tests of stores use.
+/// Whether `kind` is in [`ALL`], or is one of the two record kinds that only the storage tests use.
 pub fn is_listed(kind: &str) -> bool {
     ALL.contains(&kind) || matches!(kind, "card" | "note")
 }

@@ -1,6 +1,6 @@
-//! Storage traits ("ports"), one per kind of data, with their record types and an in-memory adapter for tests.
+//! Storage traits, one per kind of data, with their record types and an in-memory backend for tests.
 //!
-//! A write that returns `Ok` is durable, as the adapter's configuration defines it. A failed write takes effect
+//! A write that returns `Ok` is durable, as the backend's configuration defines it. A failed write takes effect
 //! completely or not at all.
 
 mod account;

@@ -1,4 +1,4 @@
-//! Counts and times the operations of any adapter.
+//! Metrics wrapper that counts and times the operations of any storage backend.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +22,19 @@ use crate::{
 
 type Result<T> = std::result::Result<T, StoreError>;
 
-/// Wraps an adapter with metrics, and implements the same storage traits.
+/// Wraps a storage backend with metrics, and implements the same storage traits.
 #[derive(Debug)]
 pub struct Measured<S: ?Sized, Backend: Label> {
     inner: Arc<S>,
     backend: Backend,
-    /// A failure after this long counts as a timeout.
+    /// An operation that fails after at least this duration is counted as a timeout.
     timeout: Duration,
     operations: CounterFamily3<Backend, Operation, Outcome>,
     duration: HistogramFamily2<Backend, Operation>,
 }
 
 impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
-    /// Wraps an adapter that gives up an operation after `timeout`.
+    /// Wraps a storage backend whose operations time out after `timeout`.
     pub fn new(inner: Arc<S>, backend: Backend, timeout: Duration, registry: &Registry) -> Self {
         Self {
             inner,
@@ -51,7 +51,7 @@ impl<S: ?Sized, Backend: Label> Measured<S, Backend> {
         }
     }
 
-    /// Wraps another part of the same store, which shares these metrics.
+    /// Wraps another part of the same store, such as its message log, with the same metrics.
     pub fn and<T: ?Sized>(&self, inner: Arc<T>) -> Measured<T, Backend> {
         Measured {
             inner,

@@ -1,4 +1,4 @@
-//! The metrics that all adapters have in common.
+//! The metrics that all storage backends have in common.
 
 use rookery_telemetry::{Family, Gauge, GaugeFamily, Label, Registry, label};
 
@@ -31,11 +31,11 @@ label! {
         OpenLog = "open_log",
         /// Append to message logs.
         AppendLog = "append_log",
-        /// Mark rows of a message log as delivered.
+        /// Mark stored messages as delivered.
         ConfirmLog = "confirm_log",
         /// Read from a message log.
         ReadLog = "read_log",
-        /// Replace a row of a message log, take old rows out of it, or remove it.
+        /// Replace a stored message, remove expired messages, or erase a message log.
         ChangeLog = "change_log",
         /// Read or write a claim or an announcement of the cluster.
         Claim = "claim",
@@ -43,39 +43,39 @@ label! {
 }
 
 label! {
-    /// The queues of an adapter.
+    /// The job queues of a storage backend.
     pub enum QueueKind("queue") {
-        /// Writes.
+        /// The queue of write operations.
         Writer = "writer",
-        /// Reads.
+        /// The queue of read operations.
         Readers = "readers",
     }
 }
 
 label! {
-    /// The result of an operation.
+    /// The result of a store operation, as a metric label.
     pub(crate) enum Outcome("result") {
-        /// It was done.
+        /// The operation succeeded.
         Ok = "ok",
-        /// It failed.
+        /// The operation failed.
         Error = "error",
-        /// It failed after the adapter's timeout.
+        /// The operation failed after the storage backend's timeout.
         Timeout = "timeout",
-        /// It was not attempted, because the queue is full or the store is closed.
+        /// The operation was not attempted, because the queue is full or the store is closed.
         CircuitOpen = "circuit_open",
     }
 }
 
-/// The gauges that an adapter sets itself. [`Measured`](crate::Measured) counts its operations.
+/// The gauges that a storage backend sets itself. [`Measured`](crate::Measured) counts the backend's operations.
 ///
-/// `Backend` is the adapter's label, with its name as the only value.
+/// The type parameter is a metric label whose only value is the name of the backend.
 #[derive(Clone, Debug)]
 pub struct Gauges<Backend: Label> {
     /// Whether the store is reachable and writable.
     pub up: GaugeFamily<Backend>,
-    /// Its size.
+    /// Size of the store in bytes.
     pub bytes: GaugeFamily<Backend>,
-    /// The length of its queues.
+    /// Length of the store's read queue and write queue.
     pub waiting: Family<Gauge, (Backend, QueueKind)>,
 }
 

@@ -50,7 +50,7 @@ impl AccountRecords {
         }
     }
 
-    /// The same records, for writes that may exceed the limit by `bytes`.
+    /// Returns a handle to the same store whose writes may exceed the per-account quota by `bytes`.
     #[must_use]
     pub fn with_reserve(&self, bytes: u64) -> Self {
         Self::new(
@@ -59,7 +59,7 @@ impl AccountRecords {
         )
     }
 
-    /// The records of a kind; with a `name`, the one that has it.
+    /// Reads an account's records of one kind, or only the record called `name`.
     ///
     /// # Errors
     /// The stanza error for the requester if the store fails.
@@ -73,7 +73,7 @@ impl AccountRecords {
         read.map_err(|error| refusal(&error))
     }
 
-    /// The records of a kind that have one of these names, in their order.
+    /// Reads an account's records of one kind by their names, in the order of `names`.
     ///
     /// # Errors
     /// The store fails.
@@ -118,14 +118,14 @@ impl AccountRecords {
     }
 }
 
-/// Converts the result of a write to the result for the requester.
+/// Converts the outcome of a record update to success or to the stanza error for the requester.
 ///
 /// # Errors
-/// The entity does not exist, or is full.
+/// The account does not exist, or its quota is exceeded.
 pub fn answer(written: DataWritten) -> Result<(), StanzaError> {
     match written {
         DataWritten::Done => Ok(()),
-        // A guest, or an account that was removed just now.
+        // The requester is an anonymous user without a stored account, or the account was just removed.
         DataWritten::NoSuchAccount => Err(Condition::ServiceUnavailable.into()),
         DataWritten::Full => {
             Err(StanzaError::new(Condition::ResourceConstraint).with_text("the account is full"))

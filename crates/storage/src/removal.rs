@@ -1,4 +1,4 @@
-//! Cleanup after an account is deleted: its external data, and other entities' references to it.
+//! Cleanup after an account is deleted: its external data, and the references to it in other accounts and rooms.
 
 use async_trait::async_trait;
 use rookery_stanza::{BareJid, PresenceType, Stanza};
@@ -18,7 +18,7 @@ pub trait ExternalAccountData: Send + Sync {
 /// references to that account and removes the record.
 pub const REMOVED: &str = "removed_contact";
 
-/// The search term that finds other entities' records about an account.
+/// The search term that finds the records that other accounts and rooms keep about `account`.
 pub fn about(account: &BareJid) -> Term {
     Term {
         field: "jid",

@@ -23,11 +23,11 @@ pub enum Subscription {
 /// A contact, or a subscription request from a JID that is not a contact yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RosterItem {
-    /// The contact.
+    /// The contact's bare JID.
     pub jid: BareJid,
-    /// The name that the user gave it, if any (RFC 6121 §2.1.2.4).
+    /// The name that the user gave the contact, if any (RFC 6121 §2.1.2.4).
     pub name: Option<String>,
-    /// Its groups, without duplicates.
+    /// The roster groups of the contact, without duplicates.
     pub groups: Vec<String>,
     /// The state of the subscription.
     pub subscription: Subscription,
@@ -47,16 +47,16 @@ pub struct RosterItem {
 /// A contact that was removed, so that a client with an older version learns of it (RFC 6121 §2.6).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tombstone {
-    /// The contact.
+    /// The bare JID of the removed contact.
     pub jid: BareJid,
-    /// The roster's version when it was removed.
+    /// The roster's version when the contact was removed.
     pub removed: u64,
 }
 
 /// A whole roster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Roster {
-    /// Rises with each change that clients can see.
+    /// The roster version (RFC 6121 §2.6), which rises with each change that clients can see.
     pub version: u64,
     /// The oldest version from which incremental changes can still be sent.
     pub floor: u64,
@@ -71,7 +71,7 @@ pub struct Roster {
 pub enum RosterWrite {
     /// Inserts an item, replacing any item or tombstone with its JID.
     Put(RosterItem),
-    /// Removes an item and leaves no tombstone, since no client saw it.
+    /// Removes an unlisted item, which no client has seen. Leaves no tombstone.
     Forget(BareJid),
     /// Removes an item and leaves a tombstone.
     Remove(Tombstone),
@@ -82,17 +82,17 @@ pub enum RosterWrite {
 pub struct RosterUpdate {
     /// The owner of the roster.
     pub account: BareJid,
-    /// The version after the changes.
+    /// The roster version after the changes.
     pub version: u64,
     /// Tombstones below this version are dropped.
     pub floor: u64,
-    /// The changes in order.
+    /// The roster changes, which are applied in this order.
     pub writes: Vec<RosterWrite>,
 }
 
-/// The rosters of all accounts.
+/// Stores the rosters of all accounts.
 #[async_trait]
 pub trait RosterStore: Send + Sync {
-    /// Applies an update. Returns `false`, and changes nothing, if the account does not exist.
+    /// Applies a roster update. Returns `false`, and changes nothing, if the account does not exist.
     async fn update_roster(&self, update: RosterUpdate, fence: Fence) -> Result<bool, StoreError>;
 }

@@ -1,4 +1,4 @@
-//! A store in memory, for tests: it forgets everything when it is dropped.
+//! In-memory store for tests. Its data is lost when it is dropped.
 
 mod backup;
 
@@ -30,7 +30,7 @@ struct State {
     failure: Option<StoreError>,
     accounts: BTreeMap<Key, Account>,
     claims: BTreeMap<String, String>,
-    /// Each with the time at which it expires.
+    /// The value and expiry time of each announcement, by name.
     announcements: BTreeMap<String, (String, Instant)>,
 }
 
@@ -70,7 +70,7 @@ impl MemoryStore {
         Self::default()
     }
 
-    /// From now on every operation fails with this error and changes nothing; with `None`, works again.
+    /// Injects a failure: every later operation fails with this error and changes nothing. `None` clears the failure.
     pub fn fail(&self, failure: Option<StoreError>) {
         self.state.lock().failure = failure;
     }

@@ -1,9 +1,9 @@
 //! The message log: one ordered log per account that holds its archive (XEP-0313), its offline messages (XEP-0160)
 //! and the unacknowledged messages of lost sessions (XEP-0198).
 //!
-//! A row is retained while it is archived, owed (not yet delivered), or both. It stops being owed when a resource
-//! that it was routed to confirms it. A row that is neither is no longer readable, but its ingress id is remembered
-//! for an hour after the append, to detect duplicates.
+//! A stored message (a *row*) is retained while it is archived, *owed* (not yet delivered), or both. It stops being
+//! owed when a resource that it was routed to confirms it. A message that is neither is no longer readable, but its
+//! deduplication id (*ingress id*) is remembered for an hour after the append.
 
 mod memory;
 mod query;
@@ -28,71 +28,74 @@ use rookery_stanza::BareJid;
 
 use crate::error::StoreError;
 
-/// How long an ingress id is remembered after the append, in milliseconds.
+/// How long a message's deduplication id is remembered after the append, in milliseconds.
 pub const DEDUP_WINDOW_MS: u64 = 60 * 60 * 1000;
 
-/// Payload bytes at which a page ends, even if more rows were requested. A page has at least one row, and exceeds
-/// this by at most one payload.
+/// Payload bytes at which a page ends, even if more messages were requested. A page has at least one message, and
+/// exceeds this size by at most one payload.
 pub const PAGE_BYTES: usize = 1 << 20;
 
-/// Number of a correspondent's newest rows that are searched for a referenced message. Retracting an older message
-/// leaves it in the archive.
+/// How many of the newest messages with a correspondent are searched for a retracted message. Retracting an older
+/// message leaves it in the archive.
 pub const MAX_ORIGIN_SCAN: usize = 10_000;
 
-/// Result of opening a log.
+/// Result of opening an account's message log for a home.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Opened {
     /// The caller is the account's home from now on.
     Home(Tail),
-    /// A later home has opened the log.
+    /// A newer home has already opened the message log, so the caller must not write to it.
     Fenced {
-        /// The epoch of the log.
+        /// The epoch (fencing token) of the newer home.
         epoch: u64,
     },
 }
 
-/// The end of a log.
+/// Summary of a message log: its last message id, and the number of undelivered messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
-    /// The id of the last row that was ever appended, whether or not it is still there.
+    /// The id of the last message that was ever appended, even if that message has been removed.
     pub last: Option<RowId>,
-    /// How many rows are owed.
+    /// Number of stored messages that no client has confirmed.
     pub owed: u64,
 }
 
-/// The storage trait for the message logs of all entities.
+/// The storage trait for the message logs of all accounts, rooms and pubsub services.
 ///
-/// An adapter stores and scans. [`LogWriter`] generates the ids, and [`LogReads`] turns scans into pages.
+/// A backend only stores and scans. [`LogWriter`] generates the ids, and [`LogReads`] turns scans into pages.
 ///
-/// A log is created by its first row or when it is opened, whether or not its entity exists. Appends to one log take
-/// effect in the order in which their futures are first polled. A read sees every append that completed before it
-/// began.
+/// A message log is created by its first message or when it is opened, whether or not its owner exists. Appends to one
+/// log take effect in the order in which their futures are first polled. A read sees every append that completed
+/// before it began.
 #[async_trait]
 pub trait MessageLog: Send + Sync + fmt::Debug {
-    /// Makes the caller the account's home: from now on only appends with this epoch are accepted. The change is
-    /// durable, and the result reflects the moment of the change. A log that was never opened has epoch 0.
+    /// Makes the caller the account's home: from now on only appends with this epoch (fencing token) are accepted.
+    ///
+    /// The change is durable, and the result reflects the moment of the change. A message log that was never opened
+    /// has epoch 0.
     async fn open(&self, account: &BareJid, epoch: u64) -> Result<Opened, StoreError>;
 
-    /// Reads the end of an account's log. Called at every login, so it writes nothing and must be cheap for a missing
-    /// log.
+    /// Reads the last message id and the number of undelivered messages of an account. Called at every login, so it
+    /// writes nothing and must be cheap for an account without a message log.
     async fn tail(&self, account: &BareJid) -> Result<Tail, StoreError>;
 
-    /// Appends rows in order, and returns one result for each when all are durable. Waits while the adapter's queue
-    /// is full.
+    /// Appends messages in order, and returns one result for each when all are durable. Waits while the backend's
+    /// queue is full.
     ///
-    /// After an error any of the rows may have been appended. Their ingress ids identify them when they are sent again.
+    /// After an error any of the messages may have been appended. Their deduplication ids identify them when they are
+    /// sent again.
     async fn append(&self, rows: Vec<NewRow>) -> Result<Vec<Appended>, StoreError>;
 
-    /// Whether one commit covers the rows of all entities, so that callers should batch across entities.
+    /// Whether one commit covers the messages of all accounts and rooms, so that callers should batch their appends.
     fn syncs_together(&self) -> bool {
         false
     }
 
-    /// Marks rows as delivered. Visible at once but durable only later, so a crash may cause a redelivery. Ignores
-    /// ids that are unknown or not owed.
+    /// Marks stored messages as delivered. The change is visible at once but durable only later, so a crash may cause
+    /// a redelivery. Ignores ids that are unknown or already confirmed.
     async fn confirm(&self, account: &BareJid, rows: Vec<RowId>) -> Result<(), StoreError>;
 
-    /// The first rows of a scan, at most `limit`.
+    /// Reads the first stored messages that `scan` selects, at most `limit`.
     ///
     /// It may return fewer, but at least one if there is one, and must stop soon after their payloads reach `bytes`.
     async fn scan(
@@ -103,7 +106,7 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<Batch, StoreError>;
 
-    /// Reads rows by id, in the given order; `None` for an id that is not in `set`.
+    /// Reads stored messages by id, in the given order; `None` for an id that is not in `set`.
     ///
     /// It may cover only a prefix of `ids`, but at least the first, and must stop soon after the payloads reach
     /// `bytes`.
@@ -115,10 +118,11 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         bytes: usize,
     ) -> Result<Vec<Option<Row>>, StoreError>;
 
-    /// Total size of the owed messages, accurate to a few hundred bytes each. The cost is linear in their number.
+    /// Total size of the messages that no client has confirmed, accurate to a few hundred bytes each. The cost is
+    /// linear in their number.
     async fn owed_bytes(&self, account: &BareJid) -> Result<u64, StoreError>;
 
-    /// How many rows of the archive match, counted up to `limit`.
+    /// Counts the archived messages that match `filter`, up to `limit`.
     async fn count(
         &self,
         account: &BareJid,
@@ -126,11 +130,11 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         limit: usize,
     ) -> Result<usize, StoreError>;
 
-    /// The first and the last row of the archive, if it has any.
+    /// The ids of the oldest and the newest archived message; `None` if the archive is empty.
     async fn span(&self, account: &BareJid) -> Result<Option<Span>, StoreError>;
 
-    /// Replaces the payload of an archived or owed row, such as with a tombstone. Returns whether the row exists. The
-    /// old bytes remain on disk until their space is reclaimed.
+    /// Replaces the payload of an archived or undelivered message, for example with a tombstone. Returns whether the
+    /// message exists. The old bytes remain on disk until their space is reclaimed.
     async fn replace(
         &self,
         account: &BareJid,
@@ -138,8 +142,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         payload: Bytes,
     ) -> Result<bool, StoreError>;
 
-    /// Runs one step of retention: unarchives up to `limit` rows, drops expired owed rows, and deletes rows that are
-    /// neither archived nor owed.
+    /// Runs one step of retention: removes up to `limit` messages from the archive, drops expired undelivered
+    /// messages, and deletes messages that are neither archived nor awaiting delivery.
     async fn trim(
         &self,
         account: &BareJid,
@@ -147,7 +151,8 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         limit: usize,
     ) -> Result<Trimmed, StoreError>;
 
-    /// Up to `limit` accounts of `host` that have a log, in the order of their localparts, those after `after`.
+    /// Lists up to `limit` accounts of `host` that have a message log, sorted by localpart and starting after the
+    /// localpart `after`.
     async fn logs(
         &self,
         host: &str,
@@ -155,6 +160,6 @@ pub trait MessageLog: Send + Sync + fmt::Debug {
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError>;
 
-    /// Removes the log of an account, with everything that is in it.
+    /// Removes the message log of an account, with all its messages.
     async fn erase(&self, account: &BareJid) -> Result<(), StoreError>;
 }

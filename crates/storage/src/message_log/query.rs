@@ -4,95 +4,96 @@ use rookery_stanza::{BareJid, Jid};
 
 use super::{Origin, Row, RowId};
 
-/// Which rows of an archive match. The default matches all.
+/// Selects archived messages by correspondent and time. The default matches all messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filter {
-    /// Only rows exchanged with this address; a bare one matches all of its resources (XEP-0313 §4.1.1).
+    /// Only messages exchanged with this JID; a bare JID matches all of its resources (XEP-0313 §4.1.1).
     pub with: Option<Jid>,
     /// Only messages received at or after this time, in milliseconds since the Unix epoch (XEP-0313 §4.1.2). This is
     /// the time that clients see; the time in an id is later if the clock was set back.
     pub start: Option<u64>,
-    /// Only rows whose messages were received at this time or earlier, in the same unit.
+    /// Only messages received at or before this time, in milliseconds since the Unix epoch.
     pub end: Option<u64>,
 }
 
-/// The end of the matching rows at which a page starts.
+/// Whether a page starts at the oldest or at the newest matching message.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum End {
-    /// The oldest rows.
+    /// Start at the oldest message and page forwards.
     #[default]
     Oldest,
-    /// The newest rows: paging backwards.
+    /// Start at the newest message and page backwards.
     Newest,
 }
 
-/// The two sets that a row can belong to.
+/// The two sets that a stored message can belong to: archived, and awaiting delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RowSet {
-    /// The archive.
+    /// The messages in the archive (XEP-0313).
     Archived,
-    /// The rows that no recipient has confirmed.
+    /// The stored messages that no client has confirmed.
     Owed,
 }
 
-/// Which rows an adapter reads, and in which order. The ids are exclusive bounds, and need not exist.
+/// Which stored messages a backend reads, and in which order. The ids are exclusive bounds, and need not exist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scan {
-    /// Owed rows, oldest first.
+    /// Messages that no client has confirmed, oldest first.
     Owed {
-        /// The lower bound.
+        /// Only messages with a higher id than this.
         after: Option<RowId>,
     },
-    /// Rows of the archive.
+    /// Archived messages that match a filter.
     Archive {
-        /// Which rows match.
+        /// The correspondent and time range that messages must match.
         filter: Filter,
-        /// The lower bound.
+        /// Only messages with a higher id than this.
         after: Option<RowId>,
-        /// The upper bound.
+        /// Only messages with a lower id than this.
         before: Option<RowId>,
-        /// The end that comes first.
+        /// Whether the scan starts at the oldest or at the newest message.
         end: End,
     },
-    /// Rows of the archive with this origin, newest first, among the [`MAX_ORIGIN_SCAN`](super::ORIGINS) newest with
-    /// a correspondent.
-    /// This scan cannot be continued, so it must not end early.
+    /// Archived messages whose `id` attribute has the given digest, newest first.
+    ///
+    /// Only the [`MAX_ORIGIN_SCAN`](super::MAX_ORIGIN_SCAN) newest messages with the correspondent are searched. This
+    /// scan cannot be continued, so it must not end early.
     Origin {
-        /// The correspondent.
+        /// The bare JID with which the messages were exchanged.
         with: BareJid,
         /// The digest of the message's `id`.
         origin: Origin,
     },
 }
 
-/// The first rows of a [`Scan`].
+/// The messages that one call of a [`Scan`] returned.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
-    /// The rows, in the order of the scan.
+    /// The stored messages, in the order of the scan.
     pub rows: Vec<Row>,
-    /// Whether the scan has no further rows.
+    /// Whether the scan has no further messages.
     pub is_last: bool,
 }
 
 /// A request for one page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PageQuery {
-    /// Which rows match.
+    /// The correspondent and time range that messages must match.
     pub filter: Filter,
-    /// Only rows after this one, which has to be in the archive.
+    /// Only messages after the one with this id, which must be in the archive.
     pub after: Option<RowId>,
-    /// Only rows before this one, which has to be in the archive.
+    /// Only messages before the one with this id, which must be in the archive.
     pub before: Option<RowId>,
-    /// The end at which the page starts.
+    /// Whether the page starts at the oldest or at the newest matching message.
     pub end: End,
-    /// Maximum number of rows.
+    /// Maximum number of messages in the page.
     pub limit: usize,
 }
 
-/// Result of a page request.
+/// Result of a request for a page of the archive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PageResult {
-    /// The page.
+    /// The requested page of archived messages.
     Page(Page),
     /// This cursor (`after` or `before`) is not in the archive.
     NoSuchRow(RowId),
@@ -101,49 +102,49 @@ pub enum PageResult {
 /// A page of an archive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
-    /// The rows, oldest first, whatever the paging direction.
+    /// The archived messages, oldest first, whatever the paging direction.
     pub rows: Vec<Row>,
-    /// Whether no matching rows remain in the paging direction.
+    /// Whether no matching messages remain in the paging direction.
     pub complete: bool,
 }
 
-/// The ends of an archive (XEP-0313 §5).
+/// The ids of the oldest and the newest message of an archive (XEP-0313 §5).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// The oldest row.
+    /// The id of the oldest archived message.
     pub first: RowId,
-    /// The newest row.
+    /// The id of the newest archived message.
     pub last: RowId,
 }
 
-/// Retention limits for an account's log.
+/// Retention limits for an account's message log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Retention {
     /// The time now, in milliseconds since 1970-01-01T00:00:00Z.
     pub now: u64,
-    /// Maximum age of an archived row, in milliseconds.
+    /// Maximum age of an archived message, in milliseconds.
     pub age: u64,
-    /// Maximum number of archived rows.
+    /// Maximum number of archived messages.
     pub rows: usize,
-    /// Maximum age of an owed row, in milliseconds.
+    /// Maximum age of a stored message that no client has confirmed, in milliseconds.
     pub owed: u64,
 }
 
 /// Result of one retention step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trimmed {
-    /// Rows that have left the archive.
+    /// Number of messages removed from the archive.
     pub removed: usize,
-    /// Owed rows that expired and were not archived, so they are lost.
+    /// Number of undelivered messages that expired and were not archived, so they are lost.
     pub lost: usize,
-    /// Whether there is more to do.
+    /// Whether more messages are due for removal, so that another retention step is needed.
     pub more: bool,
 }
 
 // === impl Retention ===
 
 impl Retention {
-    /// Keeps everything.
+    /// Retention limits under which no message ever expires.
     pub fn forever(now: u64) -> Self {
         Self {
             now,
@@ -153,17 +154,18 @@ impl Retention {
         }
     }
 
-    /// Archived rows below this order have expired.
+    /// Expiry cutoff for archived messages: those whose id has a lower sort key ([`RowId::order`]) have expired.
     pub fn oldest_archived(&self) -> u64 {
         RowId::order_at(self.now.saturating_sub(self.age))
     }
 
-    /// Owed rows below this order have expired.
+    /// Expiry cutoff for undelivered messages: those whose id has a lower sort key ([`RowId::order`]) have expired.
     pub fn oldest_owed(&self) -> u64 {
         RowId::order_at(self.now.saturating_sub(self.owed))
     }
 
-    /// Rows below this order are no longer needed for deduplication.
+    /// Deduplication cutoff: messages whose id has a lower sort key ([`RowId::order`]) are no longer needed to detect
+    /// duplicates.
     pub fn oldest_remembered(&self) -> u64 {
         RowId::order_at(self.now.saturating_sub(super::DEDUP_WINDOW_MS))
     }
@@ -178,12 +180,13 @@ impl Filter {
             && self.end.is_none_or(|end| received <= end)
     }
 
-    /// The lowest order that a matching row can have.
+    /// The lowest sort key ([`RowId::order`]) that the id of a matching message can have.
     pub fn first_order(&self) -> u64 {
         self.start.map_or(0, RowId::order_at)
     }
 
-    /// Exclusive upper bound of the orders of matching rows, if ids have their receive times. At most 2^63 - 1.
+    /// Exclusive upper bound of the sort keys ([`RowId::order`]) of matching messages, assuming that each id contains
+    /// its message's receive time. At most 2^63 - 1.
     pub fn end_order(&self) -> u64 {
         let above = |end: u64| RowId::order_at(end.saturating_add(1));
         self.end.map_or(i64::MAX.unsigned_abs(), above)

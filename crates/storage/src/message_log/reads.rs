@@ -1,4 +1,5 @@
-//! Paging, written once on top of [`MessageLog::scan`] and [`MessageLog::get`].
+//! Paged reads of a message log, built on [`MessageLog::scan`] and [`MessageLog::get`] so that all backends share
+//! them.
 
 use async_trait::async_trait;
 use futures_util::future::try_join;
@@ -12,10 +13,10 @@ use crate::error::StoreError;
 
 /// Paged reads, implemented for every [`MessageLog`].
 ///
-/// A page ends at its row limit, or with the row that brings its payloads to [`PAGE_BYTES`].
+/// A page ends at its message limit, or with the message that brings its payloads to [`PAGE_BYTES`].
 #[async_trait]
 pub trait LogReads: MessageLog {
-    /// A page of the archive.
+    /// Reads one page of an account's archive.
     async fn page(&self, account: &BareJid, query: PageQuery) -> Result<PageResult, StoreError> {
         let PageQuery {
             filter,
@@ -43,7 +44,7 @@ pub trait LogReads: MessageLog {
         Ok(PageResult::Page(Page { rows, complete }))
     }
 
-    /// A page of the owed rows after `after`, oldest first.
+    /// Reads one page of the messages that no client has confirmed, oldest first, starting after the id `after`.
     async fn read_owed(
         &self,
         account: &BareJid,
@@ -54,7 +55,8 @@ pub trait LogReads: MessageLog {
         Ok(page.await?.rows)
     }
 
-    /// Up to `limit` owed rows without their payloads, however large those are (XEP-0013 §2.3).
+    /// Lists the headers of up to `limit` undelivered messages (XEP-0013 §2.3). The size of their payloads does not
+    /// shorten the list.
     async fn list_owed(
         &self,
         account: &BareJid,
@@ -74,8 +76,8 @@ pub trait LogReads: MessageLog {
         }
     }
 
-    /// The archived rows with these ids, in their order; `None` for a missing one. The result ends early when a page
-    /// is full.
+    /// Reads the archived messages with these ids, in the given order; `None` for a missing one. The result ends early
+    /// when a page is full.
     async fn rows(
         &self,
         account: &BareJid,
@@ -84,7 +86,7 @@ pub trait LogReads: MessageLog {
         get_page(self, account, RowSet::Archived, &ids).await
     }
 
-    /// The same as [`Self::rows`] for owed rows.
+    /// Like [`Self::rows`], but reads messages that no client has confirmed instead of archived ones.
     async fn owed_rows(
         &self,
         account: &BareJid,
@@ -93,8 +95,8 @@ pub trait LogReads: MessageLog {
         get_page(self, account, RowSet::Owed, &ids).await
     }
 
-    /// Up to `limit` archived rows whose messages have this origin, newest first. Digests collide, so check the `id`
-    /// of each.
+    /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Digests can
+    /// collide, so the caller must check the `id` of each.
     async fn by_origin(
         &self,
         account: &BareJid,
@@ -110,7 +112,7 @@ pub trait LogReads: MessageLog {
 
 impl<L: MessageLog + ?Sized> LogReads for L {}
 
-/// Scans until a page is full or no row is left.
+/// Repeats a scan of the message log until a page is full or no message is left.
 async fn scan_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,
@@ -150,7 +152,7 @@ async fn scan_page<L: MessageLog + ?Sized>(
     Ok(Batch { rows, is_last })
 }
 
-/// Reads the rows with the first of these ids until a page is full.
+/// Reads the messages with these ids, in the given order, until a page is full.
 async fn get_page<L: MessageLog + ?Sized>(
     log: &L,
     account: &BareJid,

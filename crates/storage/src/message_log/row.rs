@@ -1,113 +1,114 @@
-//! Row types of the message log.
+//! Types for the rows of the message log. A row is one stored message of one account.
 
 use bytes::Bytes;
 use rookery_stanza::{BareJid, Jid};
 
 use super::{IngressId, RowId};
 
-/// Digest of the `id` that the sender gave a message, used to find it for retraction (XEP-0424 §4). Digests can
-/// collide.
+/// Digest of the `id` that the sender gave a message, used to find the message for retraction (XEP-0424 §4). Digests
+/// can collide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Origin(u32);
 
-/// Why a row is retained: for the archive, for delivery, or both.
+/// Why a stored message is retained: for the archive, for delivery, or both.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Archived, and not awaiting delivery.
+    /// The message is archived, and not awaiting delivery.
     Archive,
-    /// Owed: one of these resources must confirm it. The list is empty if no resource was available.
+    /// The message awaits delivery: one of these resources must confirm it. The list is empty if no resource was
+    /// available.
     Delivery(Vec<String>),
-    /// It is in the archive and owed.
+    /// The message is archived, and also awaits confirmation by one of these resources.
     Both(Vec<String>),
 }
 
-/// A message that a home wants to store in its log.
+/// A message that a home wants to store in its message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewMessage {
-    /// Identifies a duplicate.
+    /// Deduplication id: a message that is sent again has the same one.
     pub ingress: IngressId,
-    /// When the server received it, in milliseconds since 1970-01-01T00:00:00Z.
+    /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
-    /// The digest of its `id`, if its sender can retract it.
+    /// The digest of the message's `id` attribute, if its sender can retract the message.
     pub origin: Option<Origin>,
     /// The correspondent; a full JID if the resource is known.
     pub with: Jid,
-    /// Why it is kept.
+    /// Whether the message is stored for the archive, for delivery, or both.
     pub purpose: Purpose,
-    /// The stanza. The log does not parse it.
+    /// The serialised stanza. The message log does not parse it.
     pub payload: Bytes,
 }
 
 // === impl NewMessage ===
 
 impl NewMessage {
-    /// Whether this message duplicates an earlier row with the same ingress id. Equal content alone does not make it
-    /// one.
+    /// Whether this message is a duplicate of the stored message `earlier`, which has the same deduplication id. Equal
+    /// content alone does not make a duplicate.
     pub fn is_repeat_of(&self, earlier: RowId) -> bool {
         let since = self.received.saturating_sub(earlier.time());
         self.ingress.is_repeat_after(since)
     }
 }
 
-/// A message with its row id and epoch, as assigned by a [`LogWriter`](super::LogWriter).
+/// A message that is ready to be appended, with the id and epoch that a [`LogWriter`](super::LogWriter) assigned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NewRow {
-    /// The owner of the log.
+    /// The account, room or pubsub service that owns the message log.
     pub account: BareJid,
-    /// The epoch of its home.
+    /// The epoch (fencing token) of the home that appends the message.
     pub epoch: u64,
-    /// The id of the row.
+    /// The id under which the message is stored.
     pub id: RowId,
-    /// The message.
+    /// The stanza to store, with its metadata.
     pub message: NewMessage,
 }
 
-/// Result of appending a row.
+/// Result of appending one message to a message log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Appended {
-    /// It is durable, and has this id.
+    /// The message is durably stored under this id.
     At(RowId),
-    /// Duplicate of this row from the last hour. Nothing was appended.
+    /// The message is a duplicate of the one stored under this id within the last hour. Nothing was appended.
     Repeat(RowId),
-    /// The caller is no longer the home: the log was opened with another epoch. Nothing was appended.
+    /// The caller is no longer the home: the message log was opened with another epoch. Nothing was appended.
     Fenced {
-        /// The epoch of the log.
+        /// The epoch (fencing token) with which the message log was last opened.
         epoch: u64,
     },
-    /// The id is not above the last one of the log, because the home missed a write. Nothing was appended.
+    /// The id is not above the last id in the message log, because the home missed a write. Nothing was appended.
     OutOfOrder {
-        /// The last id of the log.
+        /// The last id in the message log.
         last: RowId,
     },
 }
 
-/// A row's metadata, without its payload.
+/// A stored message's metadata, without its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Its id.
+    /// The id under which the message is stored.
     pub id: RowId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
-    /// The correspondent.
+    /// The JID with which the message was exchanged.
     pub with: Jid,
-    /// Why it is kept.
+    /// Whether the message is stored for the archive, for delivery, or both.
     pub purpose: Purpose,
     /// Size of the payload in bytes.
     pub bytes: usize,
 }
 
-/// A message read from a log.
+/// A stored message, as read from a message log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// Its id.
+    /// The id under which the message is stored.
     pub id: RowId,
-    /// Identifies duplicates.
+    /// Deduplication id: a message that is sent again has the same one.
     pub ingress: IngressId,
     /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     pub received: u64,
-    /// The correspondent.
+    /// The JID with which the message was exchanged.
     pub with: Jid,
-    /// Why it is kept.
+    /// Whether the message is stored for the archive, for delivery, or both.
     pub purpose: Purpose,
     /// The stanza, or the tombstone that replaced it.
     pub payload: Bytes,
@@ -129,7 +130,7 @@ impl Origin {
         Self(bits)
     }
 
-    /// The value to store.
+    /// The digest as a number, for storage.
     pub fn bits(self) -> u32 {
         self.0
     }
@@ -138,7 +139,7 @@ impl Origin {
 // === impl Row ===
 
 impl Row {
-    /// Drops the payload.
+    /// Converts the stored message to its header, dropping the payload.
     pub fn into_header(self) -> Header {
         Header {
             id: self.id,
@@ -153,7 +154,8 @@ impl Row {
 // === impl Purpose ===
 
 impl Purpose {
-    /// Combines the archived flag with the resources that an owed row was routed to; `None` if neither applies.
+    /// Combines the archived flag with the resources that an undelivered message was routed to; `None` if the message
+    /// is neither archived nor awaiting delivery.
     pub fn of(archived: bool, routed: Option<Vec<String>>) -> Option<Self> {
         match (archived, routed) {
             (true, None) => Some(Self::Archive),
@@ -163,17 +165,17 @@ impl Purpose {
         }
     }
 
-    /// Whether the row is in the archive.
+    /// Whether the message is in the archive.
     pub fn is_archived(&self) -> bool {
         !matches!(self, Self::Delivery(_))
     }
 
-    /// Whether the row is owed.
+    /// Whether the message is owed: no client has confirmed it yet.
     pub fn is_owed(&self) -> bool {
         self.routed().is_some()
     }
 
-    /// The resources that an owed row was routed to.
+    /// The resources that the message was routed to; `None` if it is not awaiting delivery.
     pub fn routed(&self) -> Option<&[String]> {
         match self {
             Self::Archive => None,

@@ -1,41 +1,43 @@
-//! Gives the rows of one log their epoch and their ids.
+//! Assigns ids and the home's epoch to the messages that are appended to one message log.
 
 use rookery_stanza::BareJid;
 
 use super::{NewMessage, NewRow, RowId};
 use crate::Fence;
 
-/// The position of a home in its log. The home is the only writer, so it generates the ids.
+/// Assigns ascending ids to the messages that a home appends. The home is the only writer of its message log, so it
+/// can generate the ids itself.
 #[derive(Clone, Debug, Default)]
 pub struct LogWriter {
     epoch: u64,
-    /// The highest id that the log has reported or that was generated here, whether or not its row was stored.
+    /// The highest id that the message log has reported or that was generated here, even if that message was never
+    /// stored.
     last: Option<RowId>,
 }
 
 impl LogWriter {
-    /// A writer for a log that was opened with this fence and ended with `last`.
+    /// Starts assigning ids for a message log that was opened with `fence` and whose last id is `last`.
     pub fn new(fence: Fence, last: Option<RowId>) -> Self {
         let epoch = fence.epoch().unwrap_or_default();
         Self { epoch, last }
     }
 
-    /// The epoch of its rows; 0 without a cluster.
+    /// The epoch (fencing token) that is attached to each appended message; 0 without a cluster.
     pub fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Sets the epoch of later rows.
+    /// Sets the epoch (fencing token) for the messages that are appended from now on.
     pub fn set_epoch(&mut self, epoch: u64) {
         self.epoch = epoch;
     }
 
-    /// Advances past `last`, after the end of the log was read again.
+    /// Makes later ids higher than `last`. Used after the end of the message log was read again.
     pub fn continue_after(&mut self, last: Option<RowId>) {
         self.last = self.last.max(last);
     }
 
-    /// Makes the next row. Rows must reach the log in the order in which they are made.
+    /// Assigns the next id to a message. Messages must be appended in the order in which they got their ids.
     pub fn row(&mut self, account: BareJid, message: NewMessage) -> NewRow {
         // The thread's generator is cryptographically secure, so the id cannot be guessed (XEP-0359 §6).
         let id = RowId::next(self.last, message.received, rand::random());

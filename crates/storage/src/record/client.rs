@@ -1,4 +1,4 @@
-//! The record of a client of an account.
+//! Stored (protobuf) form of an account's client and its login tokens.
 
 use prost::Message;
 

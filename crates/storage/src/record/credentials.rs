@@ -1,4 +1,4 @@
-//! The record of an entity: its kind, and the credentials of an account.
+//! Stored (protobuf) form of an account's credentials, which also tells accounts from rooms and pubsub services.
 
 use prost::{Enumeration, Message};
 use rookery_stanza::BareJid;
@@ -27,8 +27,8 @@ struct CredentialsMessage {
     sha256: Option<KeysMessage>,
     #[prost(message, optional, tag = "3")]
     sha512: Option<KeysMessage>,
-    /// Written only where there are no keys, so that the record of an account stays byte for byte what earlier
-    /// versions wrote.
+    /// Account, room or pubsub service. Written only if there are no SCRAM keys, so that the record of an account
+    /// stays byte for byte what earlier versions wrote.
     #[prost(enumeration = "Kind", tag = "4")]
     kind: i32,
 }
@@ -104,7 +104,7 @@ impl Record for Credentials {
 // === impl Entity ===
 
 impl Entity {
-    /// Its record.
+    /// Encodes the kind, and an account's credentials, for storage.
     pub fn to_record(&self) -> Vec<u8> {
         let kind = match self {
             Self::Account(credentials) => return credentials.to_record(),
@@ -116,7 +116,7 @@ impl Entity {
         message.to_record()
     }
 
-    /// Reads the record of the entity at `address`.
+    /// Decodes the stored record that says whether `address` is an account, a room or a pubsub service.
     ///
     /// # Errors
     /// The record is damaged, or a newer version wrote it.
@@ -131,7 +131,7 @@ impl Entity {
             Ok(Kind::Unspecified | Kind::Account) => message.into_credentials().map(Self::Account),
             Ok(Kind::Room) => Ok(Self::Room),
             Ok(Kind::PubSub) => Ok(Self::PubSub),
-            Err(_) => Err(RecordError::Field("its kind is unknown")),
+            Err(_) => Err(RecordError::Field("the entity kind is unknown")),
         };
         entity.map_err(|error| StoreError::Corrupt(format!("{}: {error}", Credentials::NAME)))
     }

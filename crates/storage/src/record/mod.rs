@@ -17,7 +17,7 @@ use crate::error::StoreError;
 pub trait Record: Sized {
     /// Name of the record type in error messages.
     const NAME: &'static str;
-    /// The newest version of its protobuf message that this server reads, and the one that it writes.
+    /// The record version that this server writes, which is also the newest that it can read.
     const VERSION: u32;
 
     /// Writes the value as its protobuf message.

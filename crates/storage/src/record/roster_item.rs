@@ -1,4 +1,4 @@
-//! The record of a contact or a request (RFC 6121 §2, §3).
+//! Stored (protobuf) form of a roster item or a pending subscription request (RFC 6121 §2, §3).
 
 use prost::Message;
 use rookery_stanza::BareJid;

@@ -8,7 +8,7 @@ use crate::backup::{ExportLogs, ImportLogs, LogPart, RowCopy};
 use crate::error::StoreError;
 use crate::message_log::{MessageLog, PAGE_BYTES, RowId};
 
-/// Rows per page. Small, so that tests need several pages.
+/// Messages per exported page. Small, so that tests need several pages.
 const ROWS_PER_PAGE: usize = 10;
 
 #[async_trait]

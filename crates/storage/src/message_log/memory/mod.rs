@@ -27,7 +27,7 @@ struct State {
     logs: BTreeMap<BareJid, Log>,
 }
 
-/// The log of one account.
+/// The in-memory message log of one account.
 #[derive(Debug, Default)]
 struct Log {
     epoch: u64,
@@ -35,7 +35,8 @@ struct Log {
     rows: BTreeMap<RowId, MemoryRow>,
 }
 
-/// A row with its current flags. If neither is set, it remains only for deduplication.
+/// A stored message with its archived and owed (undelivered) flags. If neither is set, it remains only to detect
+/// duplicates.
 #[derive(Clone, Debug)]
 struct MemoryRow {
     row: Row,
@@ -44,10 +45,10 @@ struct MemoryRow {
     owed: bool,
 }
 
-/// Rows that one read returns at most. Few, so that every test exercises the paging above the port.
+/// Maximum messages that one read returns. Small, so that every test exercises the callers' paging code.
 const MAX_ROWS_PER_READ: usize = 40;
 
-/// The first of the rows, until their payloads reach `bytes`.
+/// Collects stored messages from `rows` until there are `limit` of them or their payloads reach `bytes`.
 fn batch<'a, I: Iterator<Item = &'a MemoryRow>>(rows: I, limit: usize, bytes: usize) -> Batch {
     let (mut rest, mut rows, mut size) = (rows.peekable(), Vec::new(), 0);
     while let Some(kept) = rest.next_if(|_| rows.len() < limit && size < bytes) {
@@ -61,12 +62,12 @@ fn batch<'a, I: Iterator<Item = &'a MemoryRow>>(rows: I, limit: usize, bytes: us
 // === impl MemoryLog ===
 
 impl MemoryLog {
-    /// Creates an empty set of logs.
+    /// Creates an in-memory message log without any messages.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// From now on every operation fails with this error and changes nothing; with `None`, works again.
+    /// Injects a failure: every later operation fails with this error and changes nothing. `None` clears the failure.
     pub fn fail(&self, failure: Option<StoreError>) {
         self.state.lock().failure = failure;
     }
@@ -79,7 +80,7 @@ impl MemoryLog {
         }
     }
 
-    /// Runs a query on an account's log, or on an empty one if it has none.
+    /// Runs a query on an account's message log, or on an empty log if the account has none.
     fn ask<T>(&self, account: &BareJid, ask: impl FnOnce(&Log) -> T) -> Result<T, StoreError> {
         let state = self.state()?;
         Ok(match state.logs.get(account) {
@@ -357,7 +358,7 @@ impl Log {
 // === impl MemoryRow ===
 
 impl MemoryRow {
-    /// Converts to a `Row`; `None` if it is neither archived nor owed.
+    /// Converts to a `Row`; `None` if the message is neither archived nor awaiting delivery.
     fn read(&self) -> Option<Row> {
         let routed = self.row.purpose.routed().filter(|_| self.owed);
         let purpose = Purpose::of(self.archived, routed.map(<[String]>::to_vec))?;
