@@ -9,7 +9,7 @@ use rusqlite::{Connection, OptionalExtension, params};
 use crate::failure::Failure;
 use crate::store::EmbeddedStore;
 
-/// The localpart of an account, as a column.
+/// The localpart of a JID for the `local` column; empty if the JID has none.
 pub(crate) fn local(account: &BareJid) -> &str {
     account.local().unwrap_or_default()
 }

@@ -1,7 +1,7 @@
 //! Backup export from the store's files, with or without a running server, and import of accounts.
 //!
 //! The backup runs in its own process and opens the files directly. This is safe because SQLite allows readers during
-//! writes and the log is append-only. The server takes no part and never waits for a backup.
+//! writes and the message log is append-only. The server takes no part and never waits for a backup.
 
 use std::path::{Path, PathBuf};
 
@@ -32,13 +32,13 @@ pub struct EmbeddedFiles {
     log: Mutex<LogFiles>,
 }
 
-/// Why the files cannot be read.
+/// Why the store's files cannot be read for a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// The files cannot be opened.
+    /// The store's files cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// There is no store.
+    /// No store exists at this path.
     #[error("there is no store at {}", .0.display())]
     Missing(PathBuf),
     /// The store has not been migrated from an earlier version yet.
@@ -47,7 +47,7 @@ pub enum FilesError {
         .0.display()
     )]
     Earlier(PathBuf),
-    /// The log cannot be read up to its end.
+    /// The message log cannot be read up to its end.
     #[error("cannot read the message log: {0}")]
     Log(#[from] StoreError),
 }

@@ -45,7 +45,7 @@ impl Default for Config {
 }
 
 impl Durability {
-    /// The value of SQLite's `synchronous`.
+    /// The value of SQLite's `synchronous` pragma for this durability.
     pub(crate) fn pragma(self) -> &'static str {
         match self {
             Self::Synced => "FULL",

@@ -55,7 +55,7 @@ impl DataStore for EmbeddedStore {
     }
 }
 
-/// The columns kind, name and value.
+/// Builds an account record from a SQL row with the columns kind, name and value.
 fn datum(row: &Row<'_>) -> rusqlite::Result<Datum> {
     Ok(Datum {
         kind: row.get(0)?,
@@ -64,7 +64,8 @@ fn datum(row: &Row<'_>) -> rusqlite::Result<Datum> {
     })
 }
 
-/// Reads the records of a kind, or the one with `name`. One statement for both would scan the kind for each name.
+/// Reads the records of a kind, or only the one called `name`. The two cases use separate statements, because a shared
+/// one would scan all records of the kind to find one name.
 fn read(
     connection: &Connection,
     account: &BareJid,
@@ -158,7 +159,7 @@ fn write(connection: &Connection, update: &DataUpdate) -> rusqlite::Result<DataW
     Ok(DataWritten::Done)
 }
 
-/// Makes the changes, and returns by how many bytes the account's records have grown.
+/// Applies the writes, and returns by how many bytes the account's records have grown.
 fn make(
     connection: &Connection,
     id: i64,
@@ -202,7 +203,7 @@ fn make(
     Ok(growth)
 }
 
-/// Removes a record with its terms, and returns its bytes.
+/// Removes a record with its search terms, and returns the record's size in bytes.
 fn remove(connection: &Connection, id: i64, kind: &str, name: &str) -> rusqlite::Result<i64> {
     let sql = "DELETE FROM data WHERE account = ?1 AND kind = ?2 AND name = ?3
                RETURNING length(CAST(name AS BLOB)) + length(value)";
@@ -216,7 +217,7 @@ fn deleted_bytes(connection: &Connection, sql: &str, values: impl Params) -> rus
         .sum()
 }
 
-/// Finds records by term prefix, using the primary key of `data_terms`.
+/// Finds records by a prefix of their search terms, using the primary key of `data_terms`.
 fn find(
     connection: &Connection,
     host: &str,
@@ -248,7 +249,7 @@ fn find(
         matches.push(RECORDS.to_owned());
     }
     values.push(count(limit).into());
-    // CROSS fixes the order: the terms are searched first, and then their records and accounts.
+    // CROSS JOIN forces SQLite's join order: first the search terms, then their records and accounts.
     let sql = format!(
         "SELECT data.kind, data.name, data.value, accounts.local FROM ({}) AS found
          CROSS JOIN data ON data.account = found.account AND data.kind = ?2 AND data.name = found.name

@@ -6,7 +6,7 @@ use rusqlite::ErrorCode;
 /// Internal error of a store operation.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// SQLite failed.
+    /// A SQLite call failed.
     #[error(transparent)]
     Sqlite(#[from] rusqlite::Error),
     /// A record cannot be read.

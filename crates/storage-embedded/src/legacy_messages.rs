@@ -18,13 +18,14 @@ use crate::store::EmbeddedStore;
 /// Messages migrated per batch.
 const MIGRATION_BATCH: usize = 256;
 
-/// Session id given to migrated messages, so that a retry recognises those that are already in the log.
+/// Session id in the deduplication ids of migrated messages, so that a retry recognises those that are already in the
+/// message log.
 const MIGRATION_SESSION: u64 = u64::from_be_bytes(*b"offline:");
 
 /// A row of the legacy `offline_messages` table.
 #[derive(Debug)]
 struct LegacyRow {
-    /// The number of the account, and the position of the message in its queue.
+    /// The account's SQL id, and the position of the message in the account's offline queue.
     place: (i64, i64),
     account: BareJid,
     kept: LegacyMessage,
@@ -33,7 +34,7 @@ struct LegacyRow {
 /// Stored form of a legacy offline message.
 #[derive(Clone, PartialEq, Message)]
 struct LegacyMessage {
-    /// When the server received it, in milliseconds since 1970-01-01T00:00:00Z.
+    /// When the server received the message, in milliseconds since 1970-01-01T00:00:00Z.
     #[prost(uint64, tag = "1")]
     received: u64,
     /// The whole `<message/>` in the namespace `jabber:client`.
@@ -44,11 +45,11 @@ struct LegacyMessage {
 // === impl EmbeddedStore ===
 
 impl EmbeddedStore {
-    /// Migrates all legacy offline messages in order and drops their table; after that it costs one query. Call it
-    /// before anything else is appended to the log.
+    /// Migrates all legacy offline messages in order and drops their table; later calls cost one query. Call this
+    /// before anything else is appended to the message log.
     ///
     /// # Errors
-    /// The store or the log failed, or a message cannot be read. A retry resumes where this attempt stopped.
+    /// The store or the message log failed, or a message cannot be read. A retry resumes where this attempt stopped.
     pub async fn move_earlier_messages(&self, log: &dyn MessageLog) -> Result<(), StoreError> {
         let mut is_first = true;
         while let Some(mut page) = self.read(read).await? {
@@ -71,7 +72,7 @@ impl EmbeddedStore {
     }
 }
 
-/// The next messages, those of an account together and in order; `None` when the table is gone.
+/// Reads the next batch of legacy messages, grouped by account and in order; `None` if the legacy table is gone.
 fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
     let sql = "SELECT 1 FROM sqlite_schema WHERE name = 'offline_messages'";
     if !connection.prepare(sql)?.exists([])? {
@@ -96,8 +97,8 @@ fn read(connection: &Connection) -> Result<Option<Vec<LegacyRow>>, Failure> {
     Ok(Some(page))
 }
 
-/// Skips messages that an interrupted attempt has already appended. The log's own deduplication covers only the last
-/// hour, and these messages keep their original receive time.
+/// Skips messages that an interrupted migration has already appended. The message log's own deduplication misses them:
+/// it covers only the last hour, and they keep their original receive time.
 async fn leave_out_moved(
     page: &mut Vec<LegacyRow>,
     log: &dyn MessageLog,
@@ -125,7 +126,7 @@ async fn leave_out_moved(
     Ok(())
 }
 
-/// Appends messages to the logs of their accounts.
+/// Appends legacy messages to the message logs of their accounts.
 async fn append(page: Vec<LegacyRow>, log: &dyn MessageLog) -> Result<(), StoreError> {
     let mut rows: Vec<NewRow> = Vec::with_capacity(page.len());
     let mut writer = LogWriter::default();
@@ -152,12 +153,12 @@ fn remove(connection: &Connection, last: Option<(i64, i64)>) -> rusqlite::Result
 // === impl LegacyRow ===
 
 impl LegacyRow {
-    /// Its sequence number within the account, for deduplication.
+    /// The message's sequence number within its account, for deduplication.
     fn count(&self) -> u64 {
         self.place.1.unsigned_abs()
     }
 
-    /// Converts to an owed, unarchived message: the earlier version had no archive.
+    /// Converts to a message that awaits delivery and is not archived: the earlier version had no archive.
     fn into_message(self) -> NewMessage {
         let count = self.count();
         let Self { account, kept, .. } = self;

@@ -12,12 +12,12 @@ pub struct StoreLock {
     _file: File,
 }
 
-/// Why the lock was not taken.
+/// Why the lock on a store could not be taken.
 #[derive(Debug)]
 pub enum LockError {
-    /// Another process holds it; its id, if it could be read.
+    /// Another process holds the lock. Contains that process's id, if it could be read.
     Held(Option<u32>),
-    /// The file cannot be made or written.
+    /// The lock file cannot be created or written.
     File(io::Error),
 }
 
@@ -27,7 +27,7 @@ impl StoreLock {
     /// Takes the lock on the store at `store`, without waiting.
     ///
     /// # Errors
-    /// When another process has it, or its file cannot be used.
+    /// Another process holds the lock, or the lock file cannot be used.
     pub fn take(store: &Path) -> Result<Self, LockError> {
         let path = lock_path(store);
         let mut options = File::options();
@@ -61,7 +61,7 @@ fn sign(file: &mut File) -> io::Result<()> {
     }
 }
 
-/// The id that the holder wrote into the file.
+/// Reads the process id that the lock's holder wrote into the lock file.
 fn holder(path: &Path) -> Option<u32> {
     std::fs::read_to_string(path).ok()?.trim().parse().ok()
 }

@@ -38,7 +38,7 @@ pub enum OpenError {
         process.map_or_else(|| "another process".to_owned(), |id| format!("process {id}"))
     )]
     InUse {
-        /// The file.
+        /// Path of the store's file.
         path: PathBuf,
         /// The process that holds the lock, if it is known.
         process: Option<u32>,
@@ -49,7 +49,7 @@ pub enum OpenError {
         path.display()
     )]
     NotWritable {
-        /// The file.
+        /// Path of the store's file.
         path: PathBuf,
         /// The operating system's error.
         reason: String,
@@ -60,7 +60,7 @@ pub enum OpenError {
         path.display()
     )]
     NotAStore {
-        /// The file.
+        /// Path of the file that is not a store.
         path: PathBuf,
     },
     /// The file is corrupt.
@@ -69,9 +69,9 @@ pub enum OpenError {
         path.display()
     )]
     Corrupt {
-        /// The file.
+        /// Path of the corrupt file.
         path: PathBuf,
-        /// The first thing that is wrong.
+        /// The first problem that the integrity check found.
         finding: String,
     },
     /// A newer server version wrote the store.
@@ -80,17 +80,17 @@ pub enum OpenError {
         path.display()
     )]
     Newer {
-        /// The file.
+        /// Path of the store's file.
         path: PathBuf,
-        /// Its version.
+        /// The schema version of the file.
         found: usize,
-        /// The newest version known here.
+        /// The newest schema version that this server supports.
         known: usize,
     },
     /// SQLite failed in another way.
     #[error("the store {} could not be opened while {doing}: {source}", path.display())]
     Sqlite {
-        /// The file.
+        /// Path of the store's file.
         path: PathBuf,
         /// The step that failed.
         doing: String,
@@ -102,15 +102,15 @@ pub enum OpenError {
     Thread(#[from] io::Error),
 }
 
-/// Makes the file if it is not there, readable for this user only: it holds keys that verify passwords.
-/// SQLite gives the files beside it the same permissions.
+/// Creates the file if it does not exist, readable only by this user, because it holds keys that verify passwords.
+/// SQLite gives its `-wal` and `-shm` files the same permissions.
 fn private(path: &Path) -> io::Result<()> {
     let mut options = File::options();
     options.write(true).create(true).truncate(false).mode(0o600);
     options.open(path).map(drop)
 }
 
-/// Takes the lock and opens the connection that writes, with the newest schema.
+/// Locks the store, opens the write connection and migrates the file to the newest schema.
 pub(crate) fn open_writer(
     path: &Path,
     config: &Config,
@@ -157,9 +157,11 @@ pub(crate) fn open_writer(
     // anything that depends on it.
     let emptied = connection.query_row("PRAGMA wal_checkpoint(TRUNCATE)", [], |_| Ok(()));
     match emptied {
-        // Reads still work.
+        // Open the store even though the disk is full, because reads still work.
         Err(error) if error.sqlite_error_code() == Some(ErrorCode::DiskFull) => {
-            tracing::warn!("the disk is full");
+            tracing::warn!(
+                "the disk is full: the store opens, but writes fail until space is freed"
+            );
         }
         other => other.map_err(|error| failed("checkpointing its write-ahead log", error))?,
     }

@@ -14,7 +14,7 @@ pub(crate) struct Queue<Job> {
     name: &'static str,
     limit: usize,
     shared: Arc<SharedQueue<Job>>,
-    /// Queue length. Consumers decrement it.
+    /// Gauge of the queue length. Consumers decrement it.
     waiting: Gauge,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct JobReceiver<Job>(Arc<SharedQueue<Job>>);
 #[derive(Debug)]
 struct SharedQueue<Job> {
     state: Mutex<State<Job>>,
-    /// There is a job, or the queue was closed.
+    /// Notified when a job is added or the queue is closed.
     changed: Condvar,
 }
 
@@ -40,7 +40,7 @@ struct State<Job> {
 /// Result of waiting for a job with a timeout.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum NextJob<Job> {
-    /// A job.
+    /// The next job from the queue.
     Job(Job),
     /// The timeout passed.
     TimedOut,

@@ -16,7 +16,7 @@ pub(crate) struct Reader {
     pub(crate) connection: Connection,
     /// The queue shared by all readers.
     pub(crate) jobs: JobReceiver<Read>,
-    /// Queue length.
+    /// Gauge of the read queue's length.
     pub(crate) waiting: Gauge,
 }
 
@@ -30,7 +30,10 @@ pub(crate) fn read<T: Send + 'static>(
             return;
         }
         let result = work(connection).map_err(|failure| {
-            tracing::error!(error = %failure, "the store cannot read");
+            tracing::error!(
+                error = %failure,
+                "the store cannot read from its SQLite file; the operation fails"
+            );
             failure.to_store_error()
         });
         // The caller may have dropped the receiver.
@@ -42,7 +45,7 @@ pub(crate) fn read<T: Send + 'static>(
 // === impl Reader ===
 
 impl Reader {
-    /// Works until the queue is closed and empty.
+    /// Runs read jobs until the queue is closed and empty.
     pub(crate) fn run(self) {
         while let Some(read) = self.jobs.next() {
             self.waiting.add(-1);

@@ -12,7 +12,8 @@ use crate::accounts::local;
 use crate::failure::Failure;
 use crate::store::EmbeddedStore;
 
-/// Converts a roster version to a column value. Keeps the bits, and the order of all versions that can occur.
+/// Converts a roster version to SQLite's signed integer. The cast keeps the bits, and versions never get large enough
+/// to turn negative.
 fn column(version: u64) -> i64 {
     version.cast_signed()
 }
@@ -51,7 +52,7 @@ impl RosterStore for EmbeddedStore {
     }
 }
 
-/// Sets the version and gives the account's id, if there is such an account.
+/// Sets the roster version and returns the account's SQL id; `None` if the account does not exist.
 fn set_version(
     connection: &Connection,
     account: &BareJid,

@@ -5,7 +5,7 @@ use rusqlite::{Connection, TransactionBehavior};
 /// SQLite application id of the store: "Rook" in ASCII.
 pub(crate) const APPLICATION_ID: i32 = 0x526f_6f6b;
 
-/// The script at position `n` leads from version `n` to version `n + 1`. Never change one: add the next.
+/// Migration scripts: the one at index `n` migrates version `n` to `n + 1`. Never change a script; add a new one.
 const MIGRATIONS: [&str; 4] = [
     include_str!("schema/1.sql"),
     include_str!("schema/2.sql"),
@@ -13,15 +13,15 @@ const MIGRATIONS: [&str; 4] = [
     include_str!("schema/4.sql"),
 ];
 
-/// The version that this server reads and writes.
+/// The schema version that this server reads and writes.
 pub(crate) const VERSION: usize = MIGRATIONS.len();
 
 /// The kind of database that a file contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FoundSchema {
-    /// Nothing was ever stored in it.
+    /// The file has no tables yet.
     Empty,
-    /// A store of this version.
+    /// A Rookery store with this schema version.
     Version(usize),
     /// A database of another program.
     Foreign,

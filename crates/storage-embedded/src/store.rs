@@ -20,9 +20,9 @@ use crate::readers::{self, Read, Reader};
 use crate::writer::{self, Health, Write, Writer};
 
 label! {
-    /// The label of this adapter in the store's metrics.
+    /// The `backend` label of the embedded store's metrics.
     pub enum Backend("backend") {
-        /// Its only value.
+        /// The embedded SQLite store.
         Embedded = "embedded",
     }
 }
@@ -169,12 +169,12 @@ impl Thread {
         Ok(Self { handle, ended })
     }
 
-    /// Waits without blocking until the thread has done its work.
+    /// Waits asynchronously until the thread has exited.
     pub(crate) async fn end(self) {
         // The expected result is an error: the thread drops the sender when it exits.
         drop(self.ended.await);
         if self.handle.join().is_err() {
-            tracing::error!("a thread of the store panicked");
+            tracing::error!("a thread of the store panicked; this is a bug");
         }
     }
 }

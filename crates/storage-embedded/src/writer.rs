@@ -17,7 +17,7 @@ use crate::store::Backend;
 
 /// How often an idle writer retries after a failure.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// Bytes that a probe writes: as many as an ordinary operation, so that it fails where that would.
+/// Size of the test write that checks a failed store. It matches an ordinary write, so that both fail alike.
 const PROBE_BYTES: i64 = 16 << 10;
 
 /// Result of the store's last write.
@@ -75,7 +75,7 @@ struct WriterExitGuard(Arc<Health>);
 // === impl Writer ===
 
 impl Writer {
-    /// Works until the queue is closed and empty.
+    /// Commits write jobs until the queue is closed and empty.
     pub(crate) fn run(mut self) {
         let _end = WriterExitGuard(Arc::clone(&self.health));
         let mut batch = Vec::with_capacity(self.batch);
@@ -130,7 +130,7 @@ impl Writer {
         }
     }
 
-    /// Does all of the writes in one transaction, or none.
+    /// Runs the writes in one transaction, so that all or none take effect.
     fn transaction(&mut self, writes: &mut [Box<dyn Write>]) -> Result<(), Failure> {
         let result = attempt(&mut self.connection, writes);
         self.health.set(result.as_ref().err());
@@ -165,7 +165,7 @@ impl Writer {
     }
 }
 
-/// Begins, does the writes, commits. A transaction that is dropped before its commit is rolled back.
+/// Runs the writes in one transaction and commits it. After an error the transaction is dropped, which rolls it back.
 fn attempt(connection: &mut Connection, writes: &mut [Box<dyn Write>]) -> Result<(), Failure> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     for write in writes {
@@ -186,7 +186,8 @@ where
     }
 
     fn answer(self: Box<Self>, committed: Result<(), StoreError>) {
-        let never_done = || StoreError::Unavailable("the write was not executed".to_owned());
+        let never_done =
+            || StoreError::Unavailable("the write was not executed; this is a bug".to_owned());
         let Self { result, caller, .. } = *self;
         let result = committed.and_then(|()| result.ok_or_else(never_done));
         // The caller may have dropped the receiver.
@@ -207,7 +208,7 @@ impl Drop for WriterExitGuard {
 // === impl Health ===
 
 impl Health {
-    /// The health of a store that was just opened.
+    /// Creates the health state of a newly opened store, which counts as healthy.
     pub(crate) fn new(metrics: Gauges<Backend>) -> Arc<Self> {
         metrics.up.of(Backend::Embedded).set(1);
         Arc::new(Self {
@@ -216,7 +217,7 @@ impl Health {
         })
     }
 
-    /// Why the last write failed, if it did.
+    /// Fails with the error of the last write, if that write failed.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         self.failure.lock().clone().map_or(Ok(()), Err)
     }
@@ -224,7 +225,10 @@ impl Health {
     fn set(&self, failure: Option<&Failure>) {
         let mut last = self.failure.lock();
         if let (None, Some(error)) = (&*last, failure) {
-            tracing::error!(%error, "the store cannot write");
+            tracing::error!(
+                %error,
+                "the store cannot write: changes to accounts fail until a write succeeds; check the disk"
+            );
         }
         *last = failure.map(Failure::to_store_error);
         self.metrics

@@ -1,4 +1,4 @@
-//! Export of message logs while the server runs, and import of rows.
+//! Export of message logs while the server runs, and import of messages from a backup.
 
 use std::io;
 use std::path::Path;
@@ -25,29 +25,29 @@ use super::{EmbeddedLog, INDEX, failure};
 use crate::failure::Failure;
 use crate::queue::SubmitError;
 
-/// Maximum rows per read.
+/// Maximum messages per exported page.
 const ROWS_PER_READ: usize = 1000;
-/// Number of buffered changes at which those that are now indexed are dropped.
+/// When this many changes are buffered, the exporter drops those that the server has indexed in the meantime.
 const MAX_BUFFERED_CHANGES: usize = 1 << 14;
 /// Retries of a failed read, which may only have raced with the server's writes.
 const MAX_ATTEMPTS: usize = 50;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
-/// Read-only view of the log from another process: the index, plus the unindexed records in the segments.
+/// Reads the message log from another process for a backup: the index, plus the unindexed records in the segments.
 #[derive(Debug)]
 pub(crate) struct LogFiles {
     connection: Connection,
     segments: Arc<Segments>,
-    /// Changes that the index does not contain, up to `read`.
+    /// Buffer of the changes that were read from the segments but are not in the index.
     tail: Arc<Tail>,
-    /// Start and end of the range that `tail` covers; `None` while there is no log.
+    /// Start and end of the journal range that `tail` has buffered; `None` while there is no message log.
     read: Option<(Position, Position)>,
 }
 
 // === impl LogFiles ===
 
 impl LogFiles {
-    /// Opens the logs and reads up to their end.
+    /// Opens the message log in the directory `path` and reads up to its end.
     pub(crate) fn open(path: &Path) -> Result<Self, crate::FilesError> {
         let mut files = Self {
             connection: index::open_to_read(&path.join(INDEX))?,
@@ -60,7 +60,7 @@ impl LogFiles {
     }
 
     /// Fails if acknowledged messages follow a damaged record. With a running server, apparent damage may be a write
-    /// in progress, so retry to see whether the log advances.
+    /// in progress, so this retries to see whether the message log advances.
     fn check_end(&mut self) -> Result<(), StoreError> {
         self.follow()?;
         let Some((_, end)) = self.read else {
@@ -88,7 +88,8 @@ impl LogFiles {
             };
             let end = self.read_on(from)?;
             self.read = Some((begin, end));
-            // Indexed records may have been overwritten before we read them, which looks like the end of the log.
+            // The server may have indexed and then overwritten records before we read them, which looks like the end
+            // of the message log. So repeat until the index is no longer ahead of us.
             let indexed = index::position(&self.connection).map_err(failure::of_sqlite)?;
             if indexed.is_none_or(|indexed| indexed.place <= end.place) {
                 return Ok(());
@@ -96,8 +97,10 @@ impl LogFiles {
         }
     }
 
-    /// Returns the start of the buffered range and the position to read from. That is the end of the last read, or
-    /// the index position if it is later or skipping to it frees many changes.
+    /// Returns the start of the buffered range and the position to resume reading at.
+    ///
+    /// Reading resumes at the end of the last read. It skips to the index position instead if that is later, or if
+    /// skipping frees many buffered changes.
     fn begin(
         &mut self,
         indexed: Option<Position>,
@@ -142,14 +145,14 @@ impl LogFiles {
         Ok(records.position())
     }
 
-    /// The id of the last row that was ever appended to the log of an account.
+    /// The id of the last message that was ever appended to an account's message log.
     pub(crate) fn end(&mut self, account: &BareJid) -> Result<Option<RowId>, StoreError> {
         self.follow()?;
         let end = self.look(account, |view| Ok(view.tail()?.last));
         end.map_err(|error| Failure::from(error).to_store_error())
     }
 
-    /// The next rows after `after`.
+    /// Exports the next page of an account's messages after the id `after`.
     pub(crate) fn rows(
         &self,
         account: &BareJid,
@@ -174,7 +177,7 @@ impl LogFiles {
         view::look(&self.connection, &self.tail, account.as_str(), work)
     }
 
-    /// Reads one page of archived or owed rows.
+    /// Reads one page of archived or undelivered messages.
     fn part(
         &self,
         view: &View<'_>,
@@ -222,7 +225,7 @@ impl LogFiles {
     }
 }
 
-/// Whether the segment was removed by compaction, so that a retry finds the rows elsewhere.
+/// Whether the read failed because compaction removed the segment. A retry then finds the messages in their new place.
 fn is_segment_removed(error: &ReadError) -> bool {
     matches!(error, ReadError::Journal(JournalError::Io(error)) if error.kind() == io::ErrorKind::NotFound)
 }
@@ -230,7 +233,7 @@ fn is_segment_removed(error: &ReadError) -> bool {
 // === impl EmbeddedLog ===
 
 impl EmbeddedLog {
-    /// Appends records whose rows have their ids already.
+    /// Appends message entries unchanged, keeping the ids that they had in the backup.
     async fn keep(
         &self,
         entries: impl Iterator<Item = MessageEntry> + Send,
@@ -269,7 +272,8 @@ impl ImportLogs for EmbeddedLog {
         if self.tail(account).await?.last >= Some(end) {
             return Ok(());
         }
-        // A row that is neither archived nor owed preserves the log's last id.
+        // Append a placeholder that is neither archived nor awaiting delivery, to preserve the account's last message
+        // id.
         let row = RowEntry {
             account: account.as_str().to_owned(),
             order: end.order(),
@@ -285,7 +289,7 @@ impl ImportLogs for EmbeddedLog {
     }
 }
 
-/// The record of a row that has its id already.
+/// Builds the journal entry for a message from a backup, which keeps its id.
 fn entry(account: &BareJid, RowCopy { row, origin }: RowCopy) -> MessageEntry {
     let IngressId { session, count } = row.ingress;
     MessageEntry {

@@ -1,6 +1,8 @@
-//! Segment compaction: copies live rows to the end of the log before a segment is removed.
+//! Segment compaction: copies the messages that are still needed to the end of the message log, so that their segment
+//! can be removed.
 //!
-//! Open and erase events are copied too, so that a rebuilt index still sees them.
+//! Events that record the opening or erasure of an account's log are copied too, so that a rebuilt index still sees
+//! them.
 
 use rookery_storage::StoreError;
 use rusqlite::Connection;
@@ -17,7 +19,7 @@ use super::write_queue::WriteQueue;
 /// Messages copied per step. Limited because the writer looks each one up while appends wait.
 const MESSAGES_PER_STEP: usize = 256;
 
-/// Receives the writer's result for an event that is carried forward.
+/// Receives the writer's result for an event that compaction copies to the end of the message log.
 pub(crate) type PendingWrite = oneshot::Receiver<Result<(), StoreError>>;
 
 /// Queues copies of the next live messages of a segment. Returns the position to resume at, or `None` at its end.
@@ -48,7 +50,8 @@ pub(crate) fn submit(
     Ok(Some(records.position()))
 }
 
-/// A record's message with only the rows that still point to it; `None` if there are none.
+/// Decodes a message record and keeps only its live rows: the per-account entries for which the index still points to
+/// this record. `None` if no row is live.
 fn survivors(connection: &Connection, record: Record) -> Result<Option<MessageEntry>, StoreError> {
     let place = record.place;
     let Event::Message(mut message) = Entry::read(record.body)? else {
@@ -65,7 +68,7 @@ fn survivors(connection: &Connection, record: Record) -> Result<Option<MessageEn
     Ok(Some(message).filter(|message| !message.rows.is_empty()))
 }
 
-/// The index entry of a row, if it still points to the record at `place`.
+/// Looks up an account's copy of a message in the index; `None` unless it still points to the record at `place`.
 pub(crate) fn referring(
     connection: &Connection,
     row: &RowEntry,
@@ -78,8 +81,8 @@ pub(crate) fn referring(
     Ok(found.filter(|found| found.place == place))
 }
 
-/// Queues copies of a segment's open events, and of its erase events whose records may still exist. Returns the
-/// pending replies, or `None` if the queue is full.
+/// Queues copies of a segment's "log opened" events, and of its "log erased" events whose erased records may still
+/// exist. Returns the pending replies, or `None` if the write queue is full.
 pub(crate) fn keep(
     segments: &Segments,
     write_queue: &WriteQueue,

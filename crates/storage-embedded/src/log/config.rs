@@ -41,7 +41,7 @@ pub struct LogConfig {
     pub durability: Durability,
 }
 
-/// An invalid setting.
+/// An invalid setting in `[store.log]`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} must be {allowed}")]
 pub struct LogConfigError {
@@ -89,7 +89,7 @@ impl LogConfig {
         )
     }
 
-    /// How long the index may stay behind the log.
+    /// How long the index may lag behind the message log.
     pub(crate) fn index_delay(&self) -> Duration {
         Duration::from_secs(self.index_delay_seconds.into())
     }

@@ -18,10 +18,10 @@ pub(crate) trait Disk: Send + Sync + fmt::Debug {
     /// Creates or truncates the spare file, which has no segment number yet.
     fn spare(&self) -> io::Result<Arc<dyn Segment>>;
 
-    /// Renames the spare file to an unused segment number. The rename is durable on return.
+    /// Renames the spare (preallocated) file to an unused segment number. The rename is durable on return.
     fn adopt(&self, number: u32) -> io::Result<()>;
 
-    /// Makes the names of all segments durable.
+    /// Syncs the directory, which makes the file names of all segments durable.
     fn settle(&self) -> io::Result<()>;
 
     /// Opens an existing segment.
@@ -54,7 +54,7 @@ pub(crate) struct Folder {
 
 /// File name prefix of segments.
 const PREFIX: &str = "messages-";
-/// Replaces the number in the name of the spare file.
+/// Text that stands in place of the segment number in the name of the spare (preallocated) file.
 const SPARE: &str = "next";
 /// File name suffix of segments.
 const SUFFIX: &str = ".log";
@@ -64,7 +64,7 @@ pub(crate) fn file_name(number: u32) -> String {
     format!("{PREFIX}{number:010}{SUFFIX}")
 }
 
-/// Makes an empty file.
+/// Creates or truncates a file that only this user can read.
 fn make(path: &Path) -> io::Result<Arc<dyn Segment>> {
     let mut options = File::options();
     options.read(true).write(true).create(true).truncate(true);

@@ -1,4 +1,4 @@
-//! Contents of log records: self-contained protobuf messages.
+//! Contents of the message log's records: self-contained protobuf messages.
 
 use bytes::Bytes;
 use prost::{Message, Oneof};
@@ -9,26 +9,26 @@ use rookery_storage::message_log::{IngressId, NewMessage, NewRow, Origin, Purpos
 use super::frame::RecordPosition;
 use super::index::FoundRow;
 
-/// The body of a log record.
+/// The body of one record in the message log.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Entry {
     #[prost(oneof = "Event", tags = "1, 2, 3, 4, 5")]
     pub(crate) event: Option<Event>,
 }
 
-/// The change that a record describes.
+/// The change to the message log that a record describes.
 #[derive(Clone, PartialEq, Oneof)]
 pub(crate) enum Event {
-    /// A payload that rows of some logs refer to.
+    /// A stored message, with one entry for each account whose message log contains it.
     #[prost(message, tag = "1")]
     Message(MessageEntry),
-    /// Rows were delivered and are no longer owed.
+    /// Clients have confirmed stored messages, which therefore no longer await delivery.
     #[prost(message, tag = "2")]
     Confirmed(Confirmed),
-    /// A log has a new home.
+    /// A home has opened an account's message log with its epoch.
     #[prost(message, tag = "3")]
     Opened(OpenedBy),
-    /// A log was erased.
+    /// An account's message log was erased.
     #[prost(message, tag = "4")]
     Erased(Erased),
     /// Filler in place of a damaged or erased record.
@@ -48,7 +48,8 @@ pub(crate) struct MessageEntry {
     pub(crate) payload: Bytes,
     #[prost(message, repeated, tag = "5")]
     pub(crate) rows: Vec<RowEntry>,
-    /// Set if this record supersedes an earlier one: its rows already exist and now point here.
+    /// Position of the earlier record that this one supersedes, if any. The messages are then already indexed, and the
+    /// index is pointed to this record.
     #[prost(message, optional, tag = "6")]
     pub(crate) instead: Option<RecordRef>,
     /// Hash of the id that the sender gave the message.
@@ -74,7 +75,7 @@ pub(crate) struct RowEntry {
     pub(crate) routed: Vec<String>,
 }
 
-/// Position of a superseded record. Rows that no longer point to it are left unchanged.
+/// Stored position of a superseded record. Index entries that no longer point to that position are left unchanged.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(crate) struct RecordRef {
     #[prost(uint32, tag = "1")]
@@ -105,8 +106,8 @@ pub(crate) struct OpenedBy {
 pub(crate) struct Erased {
     #[prost(string, tag = "1")]
     pub(crate) account: String,
-    /// Set when compaction carries the erasure forward because older segments remain. It then applies only to records
-    /// before this position.
+    /// Set when compaction copies this event to a later segment because older segments remain. The erasure then
+    /// applies only to records before this position.
     #[prost(message, optional, tag = "2")]
     pub(crate) before: Option<RecordRef>,
 }
@@ -156,7 +157,7 @@ impl Event {
         }
     }
 
-    /// The accounts whose logs change.
+    /// The accounts whose message logs this event changes.
     pub(crate) fn accounts(&self) -> impl Iterator<Item = &str> {
         let (rows, one): (&[RowEntry], Option<&str>) = match self {
             Self::Message(message) => (&message.rows, None),
@@ -172,7 +173,7 @@ impl Event {
 // === impl MessageEntry ===
 
 impl MessageEntry {
-    /// The record of a new row.
+    /// Builds the journal entry for a message that is being appended.
     pub(crate) fn of(row: NewRow) -> Self {
         let (rows, message) = (vec![RowEntry::of(&row)], row.message);
         Self {
@@ -186,7 +187,8 @@ impl MessageEntry {
         }
     }
 
-    /// Builds a record that replaces the payload of this one row and supersedes the record at `place`.
+    /// Builds an entry that replaces the payload of one account's copy of the message, and supersedes the record at
+    /// `place`.
     pub(crate) fn replaced(
         self,
         id: RowId,
@@ -204,7 +206,7 @@ impl MessageEntry {
         }
     }
 
-    /// Extracts the account's row with this id.
+    /// Extracts the account's copy of the message with this id.
     pub(crate) fn row(
         self,
         account: &str,
@@ -212,10 +214,10 @@ impl MessageEntry {
         archived: bool,
         owed: bool,
     ) -> Result<Row, StoreError> {
-        let corrupt = |what: &str| StoreError::Corrupt(format!("row {id} of a log: {what}"));
+        let corrupt = |what: &str| StoreError::Corrupt(format!("stored message {id}: {what}"));
         let mut rows = self.rows.into_iter();
         let row = rows.find(|row| row.is(account, id));
-        let row = row.ok_or_else(|| corrupt("its record does not contain this row"))?;
+        let row = row.ok_or_else(|| corrupt("its indexed record does not contain it"))?;
         let with = Jid::parse(&row.with).map_err(|error| corrupt(&error.to_string()))?;
         let purpose = Purpose::of(archived, owed.then_some(row.routed));
         Ok(Row {
@@ -226,7 +228,7 @@ impl MessageEntry {
             },
             received: self.received,
             with,
-            purpose: purpose.ok_or_else(|| corrupt("it is neither archived nor owed"))?,
+            purpose: purpose.ok_or_else(|| corrupt("neither archived nor awaiting delivery"))?,
             payload: self.payload,
         })
     }
@@ -248,7 +250,7 @@ impl RowEntry {
         }
     }
 
-    /// Copies the current archived and owed flags from `found`.
+    /// Copies the message's current archived and owed (undelivered) flags from the index entry `found`.
     pub(crate) fn copy_flags(&mut self, found: FoundRow) {
         self.archived = found.archived;
         self.owed = found.owed;

@@ -1,4 +1,5 @@
-//! Physical erasure of deleted logs: overwrites messages that no other log shares, then removes the index rows.
+//! Physical erasure of deleted message logs: overwrites messages that no other account shares, then removes their
+//! index entries.
 //!
 //! Records are overwritten in place, so neighbouring records need not be copied and keep their positions.
 
@@ -15,12 +16,13 @@ use super::frame::RecordPosition;
 use super::index::{self, ErasedRows};
 use super::journal::{JournalError, Segments};
 
-/// Maximum rows removed per step.
+/// Maximum messages removed from the index per erasure step.
 const ROWS_PER_STEP: usize = 2000;
-/// Maximum segments touched per step; each needs a sync.
+/// Maximum segments overwritten per erasure step; each segment needs a sync.
 const SEGMENTS_PER_STEP: usize = 32;
 
-/// Erases one batch. `durable` is the position up to which the index is known to survive a power loss.
+/// Erases one batch of deleted messages. `durable` is the position up to which the index is known to survive a power
+/// loss.
 pub(crate) fn step(
     connection: &mut Connection,
     segments: &Segments,
@@ -42,7 +44,7 @@ pub(crate) fn step(
     index::forget_erased(connection, &some).map_err(failure::of_sqlite)
 }
 
-/// Overwrites the records that only these rows refer to.
+/// Overwrites the records of erased messages with fillers, unless another account still needs them.
 fn overwrite(
     connection: &Connection,
     segments: &Segments,
@@ -52,7 +54,7 @@ fn overwrite(
     for place in &some.places {
         let is_needed = match segments.read(*place) {
             Ok(record) => is_needed(connection, record, *place)?,
-            // It may be half overwritten.
+            // An interrupted erasure may have left the record half overwritten, so ask the index whether it is needed.
             Err(JournalError::Damaged(_)) => {
                 let rows = index::lost(connection, *place, place.offset.saturating_add(1));
                 !rows.map_err(failure::of_sqlite)?.is_empty()
@@ -70,7 +72,7 @@ fn overwrite(
     Ok(())
 }
 
-/// Whether a record must stay: it is archived or owed in another log, or it is not a message.
+/// Whether a record must stay: it is not a message, or another account has it archived or awaiting delivery.
 fn is_needed(
     connection: &Connection,
     record: Bytes,

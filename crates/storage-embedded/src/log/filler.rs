@@ -11,7 +11,7 @@ use super::journal::Segments;
 /// The CRC-32 polynomial, in reflected (least significant bit first) form.
 const POLYNOMIAL: u32 = 0xedb8_8320;
 
-/// Length of an event that has only a patch field. The next possible length is two bytes more.
+/// Encoded length of a filler event that has only its `patch` field. The next possible length is two bytes more.
 const MIN_EVENT_LEN: usize = 7;
 
 impl Segments {
@@ -39,7 +39,7 @@ pub(crate) fn body(header: Header, place: RecordPosition) -> Option<Vec<u8>> {
     header.belongs_to(&body, place).then_some(body)
 }
 
-/// A body of this length that ends with four zeros.
+/// Builds a filler body of this length. Its last four bytes are zeros, to be replaced by the checksum correction.
 fn unpatched(length: usize) -> Option<Vec<u8>> {
     if let Some(body) = event(length, Some(0)) {
         return Some(body);
@@ -51,7 +51,7 @@ fn unpatched(length: usize) -> Option<Vec<u8>> {
     Some([first, last].concat())
 }
 
-/// An event of this length, if there is one.
+/// Encodes a filler event of exactly this length; `None` if no padding gives that length.
 fn event(length: usize, patch: Option<u32>) -> Option<Vec<u8>> {
     let mut body = Vec::new();
     // Where the padding's length prefix grows by a byte, a varint of suitable size fills the gap.

@@ -33,18 +33,18 @@ pub(crate) struct RecordPosition {
 pub(crate) struct Header {
     /// Length of the body.
     pub(crate) length: usize,
-    /// The checksum of the record before.
+    /// The checksum of the previous record, which chains the records together.
     pub(crate) chain: u32,
     /// Offset up to which the segment was durable when this record was written.
     pub(crate) synced: u32,
-    /// The checksum of this one.
+    /// The checksum of this record.
     pub(crate) checksum: u32,
 }
 
 // === impl Header ===
 
 impl Header {
-    /// The header of this body at this place.
+    /// Computes the header for a record with this body at this position.
     pub(crate) fn of(body: &[u8], place: RecordPosition, chain: u32, synced: u32) -> Self {
         let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
         let mut hasher = crc32fast::Hasher::new();
@@ -81,7 +81,7 @@ impl Header {
         })
     }
 
-    /// Whether it is the header of this body at this place.
+    /// Whether this header is valid for `body` at position `place`.
     pub(crate) fn belongs_to(self, body: &[u8], place: RecordPosition) -> bool {
         self == Self::of(body, place, self.chain, self.synced)
     }

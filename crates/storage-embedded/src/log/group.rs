@@ -1,4 +1,4 @@
-//! The writer's jobs, and the group of them that is committed with one write.
+//! Jobs of the message log writer, and the group of jobs that is committed with one write.
 
 use bytes::Bytes;
 use rookery_stanza::BareJid;
@@ -13,7 +13,7 @@ use super::write_queue::QueuePermit;
 /// Reply channel of a job.
 pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, StoreError>>;
 
-/// An operation queued for the log writer.
+/// An operation queued for the message log writer.
 pub(crate) enum Job {
     Append {
         rows: Vec<NewRow>,
@@ -39,16 +39,16 @@ pub(crate) enum Job {
         account: BareJid,
         caller: ReplySender<()>,
     },
-    /// Copies a record to the end of the log, for compaction.
+    /// Copies a record to the end of the message log, for compaction.
     Move(MessageEntry),
-    /// Appends an event as it is: one carried forward by compaction, or a row from a backup.
+    /// Appends an event verbatim: one that compaction copies from an old segment, or a message from a backup.
     Keep {
         event: Event,
         caller: ReplySender<()>,
     },
 }
 
-/// A reply that is sent once its group is durable.
+/// A job's reply, held back until the job's commit group is durable.
 pub(crate) enum Reply {
     Appended(ReplySender<Vec<Appended>>, Vec<Appended>),
     Opened(ReplySender<Opened>, Opened),
@@ -61,11 +61,11 @@ pub(crate) enum Reply {
 pub(crate) struct CommitGroup {
     pub(crate) changes: Vec<Change>,
     pub(crate) answers: Vec<Reply>,
-    /// Queue permits of its jobs, released after the write.
+    /// The jobs' shares of the write queue's capacity, released after the write.
     pub(crate) room: Vec<QueuePermit>,
-    /// Whether a caller waits for a sync.
+    /// Whether the group needs a sync, because a caller waits until its job is durable.
     pub(crate) durable: bool,
-    /// Whether that caller has a message to deliver, so the sync must not be delayed.
+    /// Whether the sync must not be delayed, for example because a message is waiting to be delivered.
     pub(crate) urgent: bool,
     pub(crate) rows: u64,
 }
@@ -90,7 +90,7 @@ impl CommitGroup {
         self.durable && !self.urgent
     }
 
-    /// The account's row with this ingress id, if it is in this group.
+    /// Finds a duplicate within this group: the id of the account's message with this deduplication id.
     pub(crate) fn arrived(&self, account: &str, ingress: IngressId) -> Option<RowId> {
         let changes = self
             .changes
@@ -106,7 +106,7 @@ impl CommitGroup {
         rows.find(|row| row.account == account).map(RowEntry::id)
     }
 
-    /// Whether the group changes the log of any account of this message.
+    /// Whether the group changes the message log of any account that has this message.
     pub(crate) fn concerns(&self, message: &MessageEntry) -> bool {
         let mut accounts = self
             .changes
@@ -115,7 +115,7 @@ impl CommitGroup {
         accounts.any(|account| message.rows.iter().any(|row| row.account == account))
     }
 
-    /// Answers a job that has failed, or keeps its answer until the group is written.
+    /// Replies at once to a job that has failed. Otherwise holds the reply until the group is written.
     pub(crate) fn finish<T, U>(
         &mut self,
         result: Result<U, StoreError>,

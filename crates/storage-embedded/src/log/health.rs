@@ -1,4 +1,4 @@
-//! Health of the log writer: the result of the last write, and stall detection.
+//! Health of the message log writer: the result of the last write, and stall detection.
 
 use std::io;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::metrics::{LogComponent, Metrics, Reason};
 /// A write that takes longer than this fails the health check.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Tracks whether the log can be written.
+/// Tracks whether the message log can be written.
 #[derive(Debug)]
 pub(crate) struct Health {
     state: Mutex<State>,
@@ -51,7 +51,7 @@ impl Health {
         }
     }
 
-    /// Fails if the log cannot be written. Called every second.
+    /// Fails if the message log cannot be written. Called every second.
     pub(crate) fn check(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         if let Some(failure) = &state.failure {
@@ -82,7 +82,7 @@ impl Health {
         self.state.lock().writing = Some(Instant::now());
     }
 
-    /// Records the result of a group write or a probe.
+    /// Records the result of writing a commit group or of probing the disk.
     pub(crate) fn set(&self, result: Result<(), &WriteError>) {
         let mut state = self.state.lock();
         state.writing = None;
@@ -96,7 +96,10 @@ impl Health {
             }
             Err(WriteError { reason, error }) => {
                 if state.failure.is_none() {
-                    tracing::error!(%error, "the message log cannot write");
+                    tracing::error!(
+                        %error,
+                        "the message log cannot write: new messages are not stored; check the disk"
+                    );
                 }
                 self.metrics.failures.of(*reason).increment();
                 state.failure = Some(error.clone());
@@ -127,7 +130,7 @@ impl WriteError {
         }
     }
 
-    /// Wraps an index error that has filled the buffer of unindexed changes.
+    /// Wraps an index failure that blocks appends, because the buffer of unindexed changes is full.
     pub(crate) fn of_index(error: StoreError) -> Self {
         Self {
             reason: Reason::Index,
@@ -135,7 +138,7 @@ impl WriteError {
         }
     }
 
-    /// Wraps a journal error if it concerns the disk. An oversized record does not.
+    /// Wraps a journal error if the disk caused it. Returns `None` otherwise, for example for an oversized record.
     pub(crate) fn of_journal(error: &JournalError) -> Option<Self> {
         match error {
             JournalError::Io(io) if io.kind() != io::ErrorKind::FileTooLarge => Some(Self {

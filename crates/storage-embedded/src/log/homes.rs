@@ -1,4 +1,4 @@
-//! The writer's per-account cache: epoch, last row id and recent ingress ids.
+//! The message log writer's per-account cache: epoch, last message id and recent deduplication ids.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use super::view::{self, Home, View};
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 1 << 16;
-/// Sessions that an account may gain before its entry is reloaded with only those of the last hour.
+/// After this many new sending sessions, an account's cache entry is reloaded with only the sessions of the last hour.
 const MAX_NEW_SESSIONS: usize = 256;
 
 /// Cache of per-account write state, backed by the index.
@@ -31,9 +31,9 @@ pub(crate) struct HomeCache {
 #[derive(Debug)]
 struct CachedHome {
     home: Home,
-    /// Whether it was used since the last sweep.
+    /// Whether this cache entry was used since the last sweep.
     used: bool,
-    /// Session count at which the entry is reloaded.
+    /// Number of remembered sending sessions at which this cache entry is reloaded.
     sessions: usize,
 }
 
@@ -56,7 +56,9 @@ impl HomeCache {
         }
         let kept = self.kept.get_mut(account);
         let kept = kept.ok_or_else(|| {
-            StoreError::Unavailable("account missing from the log writer's cache".to_owned())
+            StoreError::Unavailable(
+                "account missing from the log writer's cache; this is a bug".to_owned(),
+            )
         })?;
         kept.used = true;
         if kept.home.arrivals.len() == kept.sessions {
@@ -76,7 +78,7 @@ impl HomeCache {
         Ok(())
     }
 
-    /// The committed row with this ingress id from the hour before `now`, if any.
+    /// Finds a duplicate: the id of a committed message with this deduplication id from the hour before `now`.
     pub(crate) fn arrived(
         &self,
         account: &BareJid,
@@ -86,7 +88,7 @@ impl HomeCache {
         self.look(account, |view| view.arrived(ingress, now))
     }
 
-    /// The end of an account's log.
+    /// Reads an account's last message id and its number of undelivered messages.
     pub(crate) fn tail(&self, account: &BareJid) -> Result<LogTail, StoreError> {
         #[expect(
             clippy::redundant_closure_for_method_calls,
@@ -95,7 +97,7 @@ impl HomeCache {
         self.look(account, |view| view.tail())
     }
 
-    /// Finds a row that is archived or owed.
+    /// Finds a stored message that is archived or awaiting delivery.
     pub(crate) fn find(&self, account: &str, id: RowId) -> Result<Option<FoundRow>, StoreError> {
         let found = view::look(&self.connection, &self.tail, account, |view| view.by_id(id));
         let found = found.map_err(failure::of_sqlite)?;
@@ -110,18 +112,18 @@ impl HomeCache {
         view::look(&self.connection, &self.tail, account.as_str(), work).map_err(failure::of_sqlite)
     }
 
-    /// Evicts an account.
+    /// Evicts an account from the cache.
     pub(crate) fn forget(&mut self, account: &BareJid) {
         self.kept.remove(account);
     }
 
-    /// Forgets all accounts.
+    /// Evicts all accounts from the cache.
     pub(crate) fn forget_all(&mut self) {
         self.kept.clear();
     }
 
-    /// Evicts unused accounts if the cache is too large. Must not run while a group is being built: only the cache
-    /// knows that group's changes.
+    /// Evicts unused accounts if the cache is too large. Must not run while a commit group is being built: only the
+    /// cache knows that group's changes.
     pub(crate) fn sweep(&mut self) {
         for account in self.stale.drain(..) {
             self.kept.remove(&account);

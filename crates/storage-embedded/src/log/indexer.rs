@@ -1,4 +1,4 @@
-//! Indexer thread: applies new records to the index, erases deleted logs and compacts segments.
+//! Indexer thread: applies new records to the index, erases deleted message logs and compacts segments.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::lock::StoreLock;
 /// State of the indexer thread, which exits last. Fields drop in declaration order, so the lock is released last.
 pub(crate) struct Indexer {
     pub(crate) connection: Connection,
-    /// How many pages of the index are written at a time.
+    /// Target number of index pages written per transaction and checkpoint.
     pub(crate) pages: usize,
     pub(crate) tail: Arc<Tail>,
     pub(crate) segments: Arc<Segments>,
@@ -42,9 +42,10 @@ pub(crate) struct Indexer {
 pub(crate) struct CleanupState {
     /// Next position to read in the segment under compaction.
     emptying: Option<Position>,
-    /// Per segment to be removed: pending replies for its open and erase events, which are being carried forward.
+    /// Per segment to be removed: the writer's pending replies for the "log opened" and "log erased" events that are
+    /// being copied out of it.
     keeping: HashMap<u32, Vec<PendingWrite>>,
-    /// Up to where the index is known to outlast a loss of power.
+    /// The position up to which the index is known to survive a power loss.
     durable: Option<RecordPosition>,
 }
 
@@ -54,7 +55,7 @@ struct IndexerExitGuard(Arc<Tail>);
 // === impl Indexer ===
 
 impl Indexer {
-    /// Works until the tail is closed and empty.
+    /// Indexes batches until the buffer of unindexed changes is closed and empty.
     pub(crate) fn run(mut self) {
         let ending = IndexerExitGuard(Arc::clone(&self.tail));
         let mut applier = IndexUpdater::default();
@@ -98,7 +99,7 @@ impl Indexer {
         drop(lock);
     }
 
-    /// Applies a batch, retrying until it succeeds. Returns false if the log is closed first.
+    /// Applies a batch to the index, retrying until it succeeds. Returns false if the message log is closed first.
     fn apply_batch(&mut self, applier: &mut IndexUpdater, load: &IndexBatch) -> bool {
         let Some(end) = &load.end else { return true };
         let up = self.metrics.up.of(LogComponent::Index);
@@ -120,9 +121,12 @@ impl Indexer {
         }
     }
 
-    /// Reports a failure and waits. Returns whether to retry.
+    /// Reports a failed index write and sleeps. Returns whether to retry.
     fn failed(&self, error: StoreError) -> bool {
-        tracing::error!(%error, "the index of the message log cannot be written");
+        tracing::error!(
+            %error,
+            "the index of the message log cannot be written; will retry, check the disk"
+        );
         self.metrics.up.of(LogComponent::Index).set(0);
         self.metrics.index_failures.increment();
         self.tail.failed(error)
@@ -164,7 +168,8 @@ impl Indexer {
         self.empty(spare.sparse)
     }
 
-    /// Whether a segment's open and erase events are durable in a later segment. Starts copying them if not.
+    /// Whether a segment's "log opened" and "log erased" events are durable in a later segment. Starts copying them if
+    /// not.
     fn is_carried_forward(&mut self, number: u32, oldest: u32) -> Result<bool, StoreError> {
         let keeping = &mut self.clearance.keeping;
         let Some(answers) = keeping.get_mut(&number) else {
@@ -193,7 +198,7 @@ impl Indexer {
         Ok(done && !failed)
     }
 
-    /// Copies the next batch of a sparse segment's live records.
+    /// Compacts a sparse segment by one step: copies the next batch of its records that are still needed.
     fn empty(&mut self, sparse: Option<u32>) -> Result<(), StoreError> {
         let from = match (self.clearance.emptying.take(), sparse) {
             (Some(from), _) => Some(from),

@@ -5,17 +5,17 @@ use std::time::Duration;
 use rookery_telemetry::{Counter, CounterFamily, Gauge, GaugeFamily, Histogram, Registry, label};
 
 label! {
-    /// A part of the message log.
+    /// Metric label for a part of the message log: its segment files or its index.
     pub(crate) enum LogComponent("part") {
-        /// The segments.
+        /// The segment files, which hold the messages.
         Log = "log",
-        /// The index.
+        /// The SQLite index of the segment files.
         Index = "index",
     }
 }
 
 label! {
-    /// Why a write failed.
+    /// Why a write to the message log failed, as a metric label.
     pub(crate) enum Reason("reason") {
         /// The disk is full.
         Full = "full",
@@ -28,7 +28,7 @@ label! {
     }
 }
 
-/// Handles to the metrics.
+/// Handles to the message log's metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     rows: Counter,
@@ -94,7 +94,7 @@ impl Metrics {
         }
     }
 
-    /// Records a committed group and the current index lag.
+    /// Records a commit: its number of messages, its duration, and the number of records not yet indexed.
     pub(crate) fn committed(&self, rows: u64, duration: Duration, unindexed: usize) {
         self.rows.add(rows);
         self.commits.observe(duration);

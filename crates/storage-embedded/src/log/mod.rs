@@ -74,7 +74,7 @@ use writer::Writer;
 /// File name of the index, in the same directory as the segments.
 const INDEX: &str = "messages.db";
 
-/// The message logs of all accounts, in one folder.
+/// The message logs of all accounts, stored as segment files and an index in one directory.
 ///
 /// An append returns `Ok` after its group is synced. Once the append is queued, dropping the future does not cancel
 /// it.
@@ -92,10 +92,10 @@ pub struct EmbeddedLog {
 // === impl EmbeddedLog ===
 
 impl EmbeddedLog {
-    /// Opens or creates the log in the existing directory `path`, locks it, and replays it into the index.
+    /// Opens or creates the message log in the existing directory `path`, locks it, and replays it into the index.
     ///
-    /// Blocks, usually for less than a second. An unusable index is rebuilt from the log, which takes a few seconds
-    /// per million rows.
+    /// Blocks, usually for less than a second. An unusable index is rebuilt from the segment files, which takes a few
+    /// seconds per million messages.
     pub fn open(
         path: &Path,
         config: &LogConfig,
@@ -157,7 +157,7 @@ impl EmbeddedLog {
         }))
     }
 
-    /// Checks that the last writes of the log and its index succeeded, for the readiness probe.
+    /// Checks that the last writes of the message log and its index succeeded, for the readiness probe.
     pub fn health(&self) -> Result<(), StoreError> {
         self.health.check().and_then(|()| self.tail.check())
     }

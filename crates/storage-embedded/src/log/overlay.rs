@@ -9,21 +9,21 @@ use super::entry::{Confirmed, Event, MessageEntry, RowEntry};
 use super::frame::RecordPosition;
 use super::index::{Change, FoundRow};
 
-/// The changes of one account's log that its index does not contain.
+/// The changes to one account's message log that the index does not contain yet.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    /// Whether the log was erased, which invalidates its rows in the index.
+    /// Whether the account's message log was erased, which invalidates its rows in the index.
     pub(crate) erased: bool,
-    /// The epoch, if the log was opened.
+    /// The new epoch, if a home has opened the account's message log since the last indexing.
     pub(crate) epoch: Option<u64>,
     rows: BTreeMap<RowId, UnindexedRow>,
-    /// Rows of the index that are not owed any more.
+    /// Ids of indexed messages that a client has confirmed since the last indexing.
     confirmed: HashSet<RowId>,
-    /// Indexed rows whose records were rewritten, as (old position, new position).
+    /// Indexed messages whose records were rewritten, as (old position, new position).
     moved: HashMap<RowId, Vec<(RecordPosition, RecordPosition)>>,
 }
 
-/// A row that the index does not have.
+/// A stored message that the index does not contain yet.
 #[derive(Debug)]
 pub(crate) struct UnindexedRow {
     pub(crate) found: FoundRow,
@@ -36,7 +36,7 @@ pub(crate) struct UnindexedRow {
 // === impl Overlay ===
 
 impl Overlay {
-    /// Folds the changes for an account whose index is complete before `indexed`.
+    /// Builds an account's overlay from `changes`, skipping those before `indexed`, which the index already contains.
     pub(crate) fn of(
         account: &str,
         changes: &[Arc<Change>],
@@ -88,27 +88,27 @@ impl Overlay {
         }
     }
 
-    /// The rows that the index does not have, oldest first.
+    /// The messages that the index does not contain yet, oldest first.
     pub(crate) fn rows(&self) -> impl DoubleEndedIterator<Item = &UnindexedRow> {
         self.rows.values()
     }
 
-    /// The row of this id, if the index does not have it.
+    /// Finds the message with this id among the unindexed ones.
     pub(crate) fn row(&self, id: RowId) -> Option<FoundRow> {
         self.rows.get(&id).map(|row| row.found)
     }
 
-    /// The id of the newest unindexed row.
+    /// The id of the newest unindexed message.
     pub(crate) fn last(&self) -> Option<RowId> {
         self.rows.keys().next_back().copied()
     }
 
-    /// Rows that were confirmed but may still be owed in the index.
+    /// Ids of messages that a client has confirmed, but that the index may still list as undelivered.
     pub(crate) fn confirmed(&self) -> &HashSet<RowId> {
         &self.confirmed
     }
 
-    /// Applies the unindexed changes to an indexed row.
+    /// Applies unindexed confirmations and relocations to a message found in the index.
     pub(crate) fn amend(&self, mut found: FoundRow) -> FoundRow {
         found.owed &= !self.confirmed.contains(&found.id);
         for (from, to) in self.moved.get(&found.id).into_iter().flatten() {
@@ -139,7 +139,7 @@ impl UnindexedRow {
         }
     }
 
-    /// Whether the row is in the archive and matches.
+    /// Whether the message is archived and matches `filter`.
     pub(crate) fn matches(&self, filter: &Filter) -> bool {
         let with = filter.with.as_ref().is_none_or(|with| {
             if with.is_full() {
@@ -157,7 +157,7 @@ impl UnindexedRow {
         own.map_or(self.with.as_str(), |(own, _)| own) == bare
     }
 
-    /// Whether its message has this origin.
+    /// Whether the message's `id` attribute has the digest `origin`.
     pub(crate) fn comes_from(&self, origin: Origin) -> bool {
         self.origin == Some(origin.bits())
     }

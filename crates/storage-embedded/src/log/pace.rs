@@ -1,5 +1,5 @@
-//! Throttling of the indexer. It has seconds for a fraction of a second's work, so it yields CPU and disk to
-//! messages.
+//! Throttling of the indexer. The index may lag by seconds and needs only a fraction of a second of work, so the
+//! indexer yields CPU and disk to message traffic.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use super::tail::Tail;
 
-/// Longest stretch of work without a sleep.
+/// Longest time that the indexer works without sleeping.
 const WORK_SLICE: Duration = Duration::from_millis(1);
-/// Sleep between stretches.
+/// How long the indexer sleeps between two slices of work.
 const SLEEP_BETWEEN_SLICES: Duration = Duration::from_millis(2);
 /// Sleep after a sync, to leave the disk to the writer.
 const SLEEP_AFTER_SYNC: Duration = Duration::from_millis(4);
@@ -21,9 +21,9 @@ const CHANGES_PER_CLOCK_CHECK: u32 = 16;
 #[derive(Debug)]
 pub(crate) struct Pacer {
     tail: Arc<Tail>,
-    /// Changes since the clock was looked at.
+    /// Changes applied since the clock was last read.
     changes: u32,
-    /// When it began to work.
+    /// When the current slice of work started.
     began: Instant,
 }
 
@@ -38,7 +38,7 @@ impl Pacer {
         }
     }
 
-    /// Counts a change, and sleeps if the current stretch is over.
+    /// Counts a change, and sleeps if the current slice of work is over.
     pub(crate) fn step(&mut self) {
         self.changes += 1;
         if self.changes < CHANGES_PER_CLOCK_CHECK {
@@ -51,7 +51,7 @@ impl Pacer {
         }
     }
 
-    /// Sleeps after a sync.
+    /// Sleeps after an index sync, to leave the disk to the message log writer.
     pub(crate) fn pause(&mut self) {
         self.tail.pause(SLEEP_AFTER_SYNC);
         self.began = Instant::now();

@@ -1,4 +1,4 @@
-//! `MessageLog` implementation for the embedded log.
+//! `MessageLog` implementation for the embedded message log.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::queue::SubmitError;
 const OVERHEAD: usize = 256;
 
 impl EmbeddedLog {
-    /// Reads from the log of an account.
+    /// Runs `work` on a reader thread, with a snapshot of the account's message log.
     async fn read_from<T: Send + 'static>(
         &self,
         account: &BareJid,
@@ -154,7 +154,7 @@ impl MessageLog for EmbeddedLog {
         after: Option<&str>,
         limit: usize,
     ) -> Result<Vec<BareJid>, StoreError> {
-        // Wait for the indexer, so that new logs are listed too.
+        // Wait for the indexer, so that new message logs are listed too.
         self.maintain(None, |_| Ok(())).await?;
         let (host, after) = (host.to_owned(), after.map(str::to_owned));
         self.read(move |connection, _| {

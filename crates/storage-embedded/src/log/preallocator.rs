@@ -10,18 +10,18 @@ use super::journal::Segments;
 use crate::open::OpenError;
 use crate::store::Thread;
 
-/// Offset at which a segment that was not preallocated gets a successor. A nearly idle server thus never
-/// preallocates.
+/// When a segment that was not preallocated reaches this size, the next one is preallocated. A nearly idle server
+/// never gets that far, and so never preallocates.
 const EARLY_PREALLOCATION_OFFSET: u32 = 256 << 10;
 /// Sleep after each chunk, to leave the disk to the writer's syncs.
 const SLEEP_BETWEEN_CHUNKS: Duration = Duration::from_millis(10);
 
-/// Requests the next segment when the current one is filling up.
+/// Has a background thread preallocate the next segment when the current one is filling up.
 pub(crate) struct Preallocator {
     segment_bytes: u32,
     /// Sends segment numbers to the preallocation thread.
     numbers: SyncSender<u32>,
-    /// The last segment that was asked for.
+    /// The number of the last segment whose preallocation was requested.
     asked: u32,
     ended: Arc<AtomicBool>,
 }
@@ -29,7 +29,7 @@ pub(crate) struct Preallocator {
 // === impl Preallocator ===
 
 impl Preallocator {
-    /// Starts its thread, which ends soon after this is dropped.
+    /// Starts the preallocation thread, which exits soon after the returned preallocator is dropped.
     pub(crate) fn start(
         segments: Arc<Segments>,
         segment_bytes: u32,
@@ -77,7 +77,10 @@ fn prepare(segments: &Segments, bytes: u32, numbers: &Receiver<u32>, stop: &Atom
             !stop.load(Ordering::Acquire)
         };
         if let Err(error) = segments.prepare(number, bytes, go_on) {
-            tracing::warn!(%error, "cannot preallocate the next message log segment");
+            tracing::warn!(
+                %error,
+                "cannot preallocate the next message log segment; syncs will be slower"
+            );
         }
     }
 }

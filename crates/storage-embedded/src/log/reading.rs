@@ -1,4 +1,4 @@
-//! Read path: finds rows in the index or among the unindexed changes, and loads their records from the segments.
+//! Read path: finds messages in the index or among the unindexed changes, and loads their records from the segments.
 
 use std::io;
 
@@ -18,10 +18,10 @@ use super::tail::Tail;
 use super::view::{self, View};
 use crate::failure::Failure;
 
-/// Attempts of a read that races with the removal of a segment.
+/// Maximum attempts of a read that fails because compaction has just removed a segment.
 const MAX_ATTEMPTS: usize = 3;
 
-/// Reads the log of one account.
+/// Reads the message log of one account.
 #[derive(Debug)]
 pub(crate) struct AccountReader<'a> {
     view: &'a View<'a>,
@@ -29,7 +29,7 @@ pub(crate) struct AccountReader<'a> {
     account: &'a str,
 }
 
-/// Why a read has failed.
+/// Why a read from the message log failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
@@ -40,7 +40,7 @@ pub(crate) enum ReadError {
     Store(#[from] StoreError),
 }
 
-/// Reads from the log of an account.
+/// Runs `work` on a snapshot of an account's message log, and retries if compaction removed a segment meanwhile.
 pub(crate) fn read<T>(
     (connection, tail, segments): (&Connection, &Tail, &Segments),
     account: &str,
@@ -57,7 +57,7 @@ pub(crate) fn read<T>(
     };
     let mut result = attempt();
     for _ in 1..MAX_ATTEMPTS {
-        // Compaction moved the live rows, and the index has their new positions.
+        // Retry only if compaction removed the segment: the index then has the new positions of its messages.
         if !result.as_ref().is_err_and(ReadError::is_segment_removed) {
             break;
         }
@@ -74,7 +74,7 @@ impl AccountReader<'_> {
     }
 
     pub(crate) fn scan(&self, scan: &Scan, limit: usize, bytes: usize) -> Result<Batch, ReadError> {
-        // One more shows whether there are more.
+        // Ask for one extra message to find out whether more follow.
         let wanted = limit.saturating_add(1);
         let (set, found) = match scan {
             Scan::Owed { after } => (RowSet::Owed, self.view.owed(*after, wanted)?),
@@ -127,7 +127,7 @@ impl AccountReader<'_> {
         Ok(self.view.count(filter, limit)?)
     }
 
-    /// How many bytes the records of the owed rows have.
+    /// Total size in bytes of the records of the messages that no client has confirmed.
     pub(crate) fn owed_bytes(&self) -> Result<usize, ReadError> {
         let owed = self.view.owed(None, usize::MAX)?.into_iter();
         let size = |found: FoundRow| match self.segments.size(found.place) {
@@ -141,7 +141,7 @@ impl AccountReader<'_> {
         self.view.span()
     }
 
-    /// Reads the records of rows until their payloads reach `bytes`.
+    /// Loads the found messages from the segments until their payloads reach `bytes`.
     fn read_rows(
         &self,
         set: RowSet,
@@ -164,14 +164,19 @@ impl AccountReader<'_> {
         Ok(rows)
     }
 
-    /// Reads an owed row. A damaged record yields an empty payload, so that delivery drops it and the account's other
-    /// messages are not blocked.
+    /// Reads an undelivered message. A damaged record yields an empty payload, so that delivery drops it and the
+    /// account's other messages are not blocked.
     fn owed_row(&self, found: FoundRow) -> Result<Row, ReadError> {
         let place = match self.row(found) {
             Err(ReadError::Journal(JournalError::Damaged(place))) => place,
             row => return row,
         };
-        tracing::error!(account = self.account, row = %found.id, ?place, "the record of an undelivered message is damaged");
+        tracing::error!(
+            account = self.account,
+            row = %found.id,
+            ?place,
+            "the record of an undelivered message is damaged; the message will not be delivered"
+        );
         let account = BareJid::parse(self.account).map_err(|_| JournalError::Damaged(place))?;
         let routed = found.owed.then(Vec::new);
         let purpose = Purpose::of(found.archived, routed);

@@ -1,4 +1,4 @@
-//! Startup recovery: finds the end of the log and replays it into the index. Rebuilds an unusable index.
+//! Startup recovery: finds the end of the message log and replays it into the index. Rebuilds an unusable index.
 
 use std::io;
 use std::path::Path;
@@ -18,7 +18,7 @@ use crate::open::OpenError;
 /// Records applied to the index per batch.
 const REPLAY_BATCH: usize = 1 << 13;
 
-/// Why the log could not be recovered.
+/// Why the message log could not be recovered at startup.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum RecoveryError {
     #[error(transparent)]
@@ -32,7 +32,7 @@ pub(crate) enum RecoveryError {
     /// The index refers to a segment that is not there.
     #[error("the file {} is missing; without a backup, `rookery log repair` discards the messages that were in it", disk::file_name(*.0))]
     Missing(u32),
-    /// The index is damaged, or of another log.
+    /// The index is damaged, or belongs to another message log.
     #[error("{0}")]
     Unfit(String),
 }
@@ -51,7 +51,10 @@ pub(crate) fn recover(
     };
     let (connection, journal) = match as_it_is() {
         Err(error) if error.is_of_index() => {
-            tracing::warn!(reason = %error, "the index of the message log cannot be used");
+            tracing::warn!(
+                reason = %error,
+                "the index of the message log cannot be used and will be rebuilt"
+            );
             index::remove(file).map_err(JournalError::from)?;
             follow(index::open(file)?, segments, segment_bytes)?
         }
@@ -61,7 +64,7 @@ pub(crate) fn recover(
     Ok((connection, journal))
 }
 
-/// Whether the index can be used with this log.
+/// Checks that the index is intact and matches the segment files.
 fn check(connection: &Connection, file: &Path, segments: &Segments) -> Result<(), RecoveryError> {
     let Some(position) = index::position(connection)? else {
         return Ok(());
@@ -77,31 +80,35 @@ fn check(connection: &Connection, file: &Path, segments: &Segments) -> Result<()
             offset: 0,
         };
         log_missing_end(connection, begin);
-        return Err(RecoveryError::unfit("it is newer than the log"));
+        return Err(RecoveryError::unfit("the index is newer than the log"));
     }
     if !list.contains(&position.place.segment) {
-        return Err(RecoveryError::unfit("it belongs to another log"));
+        return Err(RecoveryError::unfit("the index belongs to another log"));
     }
     match segments.check_position(position)? {
         PositionCheck::Reached => index::check(file, found)?,
         PositionCheck::EndsEarly(end) => {
             log_missing_end(connection, end);
-            return Err(RecoveryError::unfit("it is ahead of the log"));
+            return Err(RecoveryError::unfit("the index is ahead of the log"));
         }
-        PositionCheck::Diverged => return Err(RecoveryError::unfit("it belongs to another log")),
+        PositionCheck::Diverged => {
+            return Err(RecoveryError::unfit("the index belongs to another log"));
+        }
     }
     if found == IndexFileState::Copied {
         // The segments were also copied one by one, so one may be truncated even though a later one exists.
         for last in index::last_places(connection)? {
             if segments.header(last)?.is_none() {
-                return Err(RecoveryError::unfit("it is newer than a part of the log"));
+                return Err(RecoveryError::unfit(
+                    "the index is newer than a part of the log",
+                ));
             }
         }
     }
     Ok(())
 }
 
-/// Logs that the end of the log is missing, with the number of indexed messages that were in it.
+/// Logs that the end of the message log is missing, with the number of indexed messages that were in that part.
 fn log_missing_end(connection: &Connection, from: RecordPosition) {
     let lost = index::lost(connection, from, u32::MAX);
     tracing::error!(
@@ -112,7 +119,7 @@ fn log_missing_end(connection: &Connection, from: RecordPosition) {
     );
 }
 
-/// Brings the index up to the end of the log.
+/// Replays the unindexed records into the index, up to the end of the message log.
 fn follow(
     mut connection: Connection,
     segments: &Arc<Segments>,
@@ -161,7 +168,7 @@ fn follow(
     Ok((connection, journal))
 }
 
-/// The position of the first record; `None` if the log is empty.
+/// The position of the first record; `None` if the message log is empty.
 fn beginning(segments: &Segments) -> Result<Option<Position>, RecoveryError> {
     for number in segments.list()? {
         let beginning = segments.beginning(number)?;

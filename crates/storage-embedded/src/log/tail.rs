@@ -28,27 +28,28 @@ const MAX_TASKS: usize = 64;
 /// A maintenance task that runs on the indexer's connection.
 pub(crate) type Task = Box<dyn FnOnce(&mut Connection) + Send>;
 
-/// The unindexed end of the log, shared by the writer, the indexer and the readers.
+/// Buffer of the message log's changes that are not yet indexed, shared by the writer, the indexer and the readers.
 #[derive(Debug)]
 pub(crate) struct Tail {
     state: Mutex<State>,
     /// Notified when the indexer has work.
     filled: Condvar,
-    /// The indexer has come further, or has failed.
+    /// Notified when the indexer has made progress or has failed.
     emptied: Condvar,
-    /// How long a small batch waits. A longer delay lets more changes share index pages.
+    /// How long a small batch waits before it is indexed. A longer delay lets more changes share index pages.
     index_delay: Duration,
 }
 
 #[derive(Default)]
 struct State {
     changes: Vec<Arc<Change>>,
-    /// End of the log after the last buffered change.
+    /// End of the message log after the last buffered change.
     end: Option<End>,
     /// Arrival time of the oldest buffered change.
     since: Option<Instant>,
-    /// Changes by account hash: those still buffered, and (`taken`) those being indexed.
+    /// The buffered changes, by account hash.
     waiting: HashMap<u64, Vec<Arc<Change>>>,
+    /// The changes that the indexer is applying, by account hash.
     taken: HashMap<u64, Vec<Arc<Change>>>,
     tasks: Vec<Task>,
     hurry: bool,
@@ -56,11 +57,11 @@ struct State {
     failure: Option<StoreError>,
 }
 
-/// End of the log after a group.
+/// End of the message log after a commit.
 #[derive(Clone, Debug)]
 pub(crate) struct End {
     pub(crate) position: Position,
-    /// The segment to sync before the index may contain what was written.
+    /// Writes that must be synced before the index may refer to them.
     pub(crate) unsynced: Option<PendingSync>,
 }
 
@@ -70,7 +71,7 @@ pub(crate) struct IndexBatch {
     pub(crate) changes: Vec<Arc<Change>>,
     pub(crate) end: Option<End>,
     pub(crate) tasks: Vec<Task>,
-    /// Whether this is the last batch.
+    /// Whether the writer has stopped, so that no batch follows this one.
     pub(crate) last: bool,
 }
 
@@ -107,7 +108,7 @@ impl Tail {
         self.state.lock().failure.clone().map_or(Ok(()), Err)
     }
 
-    /// How many changes wait.
+    /// Number of changes that wait for the indexer.
     pub(crate) fn len(&self) -> usize {
         self.state.lock().changes.len()
     }
@@ -117,7 +118,7 @@ impl Tail {
         self.len() >= INDEXING_THRESHOLD
     }
 
-    /// Waits until there is room for more; fails when there is none and the index cannot be written.
+    /// Waits until the buffer has capacity for more changes. Fails if it is full and the index cannot be written.
     pub(crate) fn room(&self) -> Result<(), StoreError> {
         let mut state = self.state.lock();
         while state.changes.len() >= MAX_BUFFERED_CHANGES {
@@ -150,7 +151,7 @@ impl Tail {
         fresh
     }
 
-    /// Adds the changes of a group.
+    /// Buffers the changes of a commit, which ends at `end`.
     pub(crate) fn push(&self, changes: Vec<Change>, end: End) {
         let mut state = self.state.lock();
         let before = state.changes.len();
@@ -189,7 +190,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Waits for the next batch. Returns an empty one after the idle interval.
+    /// Waits for the next batch to index. Returns an empty batch after the idle interval.
     pub(crate) fn take(&self) -> IndexBatch {
         let mut state = self.state.lock();
         let idle = Instant::now() + IDLE_INTERVAL;
@@ -214,13 +215,13 @@ impl Tail {
             state.taken = std::mem::take(&mut state.waiting);
             load.changes = std::mem::take(&mut state.changes);
             load.end = state.end.take();
-            // There is room for more.
+            // Wake the writer, which may be waiting for buffer capacity.
             self.emptied.notify_all();
         }
         load
     }
 
-    /// Sleeps during a batch, unless a caller waits for the indexer or the backlog is large.
+    /// Sleeps between slices of indexing work, unless a caller waits for the indexer or the backlog is large.
     pub(crate) fn rest(&self, time: Duration) {
         let mut state = self.state.lock();
         let is_awaited = state.hurry || state.closed || !state.tasks.is_empty();
@@ -244,7 +245,7 @@ impl Tail {
         state.failure = None;
         self.emptied.notify_all();
         drop(state);
-        // Free the many changes outside the lock.
+        // Drop the indexed changes outside the lock, because there may be many.
         drop(taken);
     }
 

@@ -1,4 +1,4 @@
-//! Consistent snapshot of one account's log: the index plus its unindexed changes.
+//! Consistent snapshot of one account's message log: the index plus its unindexed changes.
 
 use std::collections::HashMap;
 
@@ -12,16 +12,17 @@ use super::index::{self, FoundRow, IndexedAccount, RowQuery};
 use super::overlay::{Overlay, UnindexedRow};
 use super::tail::Tail;
 
-/// The state that the writer needs to append to an account's log.
+/// The state that the writer needs to append to an account's message log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Home {
     pub(crate) epoch: u64,
     pub(crate) last: Option<RowId>,
-    /// Highest ingress count per session. A higher count cannot be a duplicate.
+    /// Highest stanza sequence number stored from each sending session. A message with a higher number cannot be a
+    /// duplicate.
     pub(crate) arrivals: HashMap<u64, u64>,
 }
 
-/// A snapshot of an account's log.
+/// A snapshot of an account's message log.
 #[derive(Debug)]
 pub(crate) struct View<'a> {
     connection: &'a Connection,
@@ -29,7 +30,7 @@ pub(crate) struct View<'a> {
     fresh: Overlay,
 }
 
-/// Runs `work` on a snapshot of an account's log. Buffered changes that are already indexed are skipped.
+/// Runs `work` on a snapshot of an account's message log. Buffered changes that are already indexed are skipped.
 pub(crate) fn look<T, E: From<rusqlite::Error>>(
     connection: &Connection,
     tail: &Tail,
@@ -88,7 +89,7 @@ impl View<'_> {
         })
     }
 
-    /// The row with this ingress id from the hour before `now`, if any.
+    /// Finds a duplicate: the id of the message with this deduplication id from the hour before `now`.
     pub(crate) fn arrived(&self, ingress: IngressId, now: u64) -> Result<Option<RowId>> {
         let since = self.remembered(now);
         let mut fresh = self.fresh.rows();
@@ -101,7 +102,7 @@ impl View<'_> {
         }
     }
 
-    /// The row with this id, whatever its flags.
+    /// Finds the message with this id, even if it is neither archived nor awaiting delivery.
     pub(crate) fn by_id(&self, id: RowId) -> Result<Option<FoundRow>> {
         match self.fresh.row(id) {
             Some(found) => Ok(Some(found)),
@@ -109,7 +110,7 @@ impl View<'_> {
         }
     }
 
-    /// Up to `limit` rows that are owed, oldest first, those after `after`.
+    /// Finds up to `limit` messages that no client has confirmed, oldest first, starting after the id `after`.
     pub(crate) fn owed(&self, after: Option<RowId>, limit: usize) -> Result<Vec<FoundRow>> {
         let with_confirmed = limit.saturating_add(self.fresh.confirmed().len());
         let mut owed = self
@@ -124,7 +125,7 @@ impl View<'_> {
         Ok(owed)
     }
 
-    /// The rows of a page, beginning at the end that is asked for.
+    /// Finds the archived messages of one page, starting at the oldest or newest as the query specifies.
     pub(crate) fn page(&self, query: &PageQuery) -> Result<Vec<FoundRow>> {
         let limit = query.limit;
         let mut found =
@@ -145,7 +146,7 @@ impl View<'_> {
         Ok(found)
     }
 
-    /// How many rows match, counted up to `limit`.
+    /// Counts the archived messages that match `filter`, up to `limit`.
     pub(crate) fn count(&self, filter: &Filter, limit: usize) -> Result<usize> {
         let wanted = RowQuery::matching(filter);
         let indexed = self
@@ -155,7 +156,7 @@ impl View<'_> {
         Ok(indexed.saturating_add(fresh).min(limit))
     }
 
-    /// Up to `limit` rows of the archive that have this origin, newest first.
+    /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first.
     pub(crate) fn by_origin(
         &self,
         with: &BareJid,
@@ -175,7 +176,7 @@ impl View<'_> {
         Ok(found)
     }
 
-    /// The first and last id of the archive.
+    /// The ids of the oldest and the newest archived message.
     pub(crate) fn span(&self) -> Result<Option<Span>> {
         let end = |end| -> Result<Option<RowId>> {
             let query = PageQuery {
@@ -193,7 +194,8 @@ impl View<'_> {
         self.fresh.last().max(self.indexed_account.last)
     }
 
-    /// The lowest order of rows that were appended within the last hour, by the time of the log or by `now`.
+    /// The start of the deduplication window as an id sort key: one hour before `now`, or before the time of the last
+    /// message id if that is later.
     fn remembered(&self, now: u64) -> u64 {
         let now = self.last().map_or(now, |last| now.max(last.time()));
         RowId::order_at(now.saturating_sub(DEDUP_WINDOW_MS))

@@ -1,7 +1,7 @@
 //! Admission to the writer's queue, which is bounded by jobs and by bytes. Callers wait for room in order.
 //!
-//! That is fair between entities, because each home has only a few jobs at a time. Confirmations have room of their
-//! own.
+//! First come, first served is fair between accounts and rooms, because each home has only a few jobs at a time.
+//! Delivery confirmations have separate capacity.
 
 use std::sync::Arc;
 
@@ -12,21 +12,21 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::group::Job;
 use crate::queue::{JobReceiver, Queue, SubmitError};
 
-/// Confirmed rows that may be queued per job slot.
+/// Limits queued delivery confirmations: this many message ids for each job that the queue can hold.
 const CONFIRMED_ROWS_PER_JOB: usize = 64;
 
 /// The writer's queue, with its limits on jobs and bytes.
 pub(crate) struct WriteQueue {
     queue: Queue<(Job, QueuePermit)>,
     everybody: Capacity,
-    /// For confirmations; in place of bytes it counts rows.
+    /// Separate capacity for delivery confirmations, which counts message ids instead of bytes.
     confirmations: Capacity,
 }
 
 /// Semaphores that limit queued jobs and bytes.
 #[derive(Clone, Debug)]
 struct Capacity {
-    /// Held by the caller that is next, which keeps admission in FIFO order.
+    /// Held by the caller that is next in line, so that callers get capacity in FIFO order.
     turn: Arc<Semaphore>,
     jobs: Arc<Semaphore>,
     bytes: Arc<Semaphore>,
@@ -67,13 +67,13 @@ impl WriteQueue {
         Ok(self.queue.submit((job, QueuePermit { _room: room }))?)
     }
 
-    /// Queues a confirmation of this many rows as soon as there is room.
+    /// Waits for capacity and queues a job that confirms the delivery of `rows` messages.
     pub(crate) async fn enter_confirmation(&self, job: Job, rows: usize) -> Result<(), StoreError> {
         let room = self.confirmations.take(rows).await?;
         Ok(self.queue.submit((job, QueuePermit { _room: room }))?)
     }
 
-    /// Queues a job if there is room now. Returns whether there was.
+    /// Queues a job without waiting. Returns false if the queue has no capacity for it.
     pub(crate) fn try_enter(&self, job: Job, bytes: usize) -> bool {
         let room = self.everybody.try_take(bytes);
         room.is_some_and(|room| {

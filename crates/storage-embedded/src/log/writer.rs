@@ -24,12 +24,14 @@ use super::write_queue::QueuePermit;
 use crate::config::Durability;
 use crate::queue::{JobReceiver, NextJob};
 
-/// How long archive-only rows wait for the recipients' rows of the same messages, so that one sync covers both.
+/// How long a commit with only senders' archive copies waits for the recipients' copies of the same messages, so that
+/// one sync covers both.
 const GROUP_COMMIT_DELAY: Duration = Duration::from_millis(2);
 
-/// Minimum interval between groups under load. On a faster disk, threads would wake each other every few rows.
+/// Minimum interval between commits under load. Without it, threads would wake each other every few messages on a fast
+/// disk.
 const MIN_GROUP_INTERVAL: Duration = Duration::from_millis(2);
-/// Rows per group from which the writer counts as under load.
+/// Messages per commit from which the writer counts as under load.
 const BUSY_GROUP_ROWS: u64 = 8;
 
 /// How often an idle writer retries a failed disk.
@@ -45,8 +47,9 @@ pub(crate) struct Writer {
     pub(crate) homes: HomeCache,
     pub(crate) tail: Arc<Tail>,
     pub(crate) jobs: JobReceiver<(Job, QueuePermit)>,
-    /// How many jobs and bytes make a group at most.
+    /// Maximum jobs per commit group.
     pub(crate) batch: usize,
+    /// Approximate maximum bytes per commit group.
     pub(crate) batch_bytes: usize,
     pub(crate) durability: Durability,
     pub(crate) preallocator: Preallocator,
@@ -58,7 +61,7 @@ pub(crate) struct Writer {
 // === impl Writer ===
 
 impl Writer {
-    /// Works until the queue is closed and empty.
+    /// Commits jobs until the write queue is closed and empty.
     pub(crate) fn run(mut self) {
         let _ending = WriterExitGuard(Arc::clone(&self.tail));
         let mut rest: Option<Instant> = None;
@@ -92,7 +95,10 @@ impl Writer {
                 .look(self.journal.end().place, self.journal.grows());
         }
         if let Err(error) = self.journal.sync() {
-            tracing::error!(%error, "cannot sync the message log at shutdown");
+            tracing::error!(
+                %error,
+                "cannot sync the message log at shutdown; delivered messages may be delivered again"
+            );
         }
     }
 
@@ -122,7 +128,7 @@ impl Writer {
         }
     }
 
-    /// Adds a job to the group, or begins another one with it.
+    /// Adds a job to the commit group. Commits the group first if the job depends on its changes.
     fn add(&mut self, group: &mut CommitGroup, (job, ticket): (Job, QueuePermit)) {
         self.metrics.writes.add(-1);
         if job.is_solitary() {
@@ -181,7 +187,7 @@ impl Writer {
         }
     }
 
-    /// Adds rows to the group.
+    /// Checks new messages and adds the accepted ones to the commit group.
     fn append(
         &mut self,
         group: &mut CommitGroup,
@@ -202,7 +208,8 @@ impl Writer {
         Ok(appended)
     }
 
-    /// Checks the epoch, the ingress id and the order of a row.
+    /// Decides whether to append a message: its epoch must be current, it must not be a duplicate, and its id must be
+    /// above the last one.
     fn admit(&mut self, group: &CommitGroup, row: &NewRow) -> Result<Appended, StoreError> {
         let (id, message) = (row.id, &row.message);
         let now = message.received;
@@ -281,7 +288,8 @@ impl Writer {
         Ok(true)
     }
 
-    /// Moves those rows of a message that are still where it was read.
+    /// Copies a message to the end of the message log for compaction, for those accounts whose index entries still
+    /// point to the old record.
     fn relocate(
         &mut self,
         group: &mut CommitGroup,
@@ -303,7 +311,7 @@ impl Writer {
         self.stage(group, Event::Message(message))
     }
 
-    /// Appends an event again. An open event gets the log's current epoch.
+    /// Appends an event verbatim, except that a "log opened" event gets the account's current epoch.
     fn keep(&mut self, group: &mut CommitGroup, event: Event) -> Result<(), StoreError> {
         group.durable = true;
         let Event::Opened(OpenedBy { account, .. }) = event else {
@@ -379,7 +387,7 @@ impl Writer {
                 .committed(rows, started.elapsed(), self.tail.len());
         } else {
             self.journal.abandon();
-            // The cache includes rows of the failed group.
+            // Clear the cache, because it includes messages of the failed commit.
             self.homes.forget_all();
         }
         drop(room);

@@ -1,4 +1,4 @@
-//! Applies batches of log changes to the index.
+//! Applies batches of message log changes to the index.
 //!
 //! Every index key starts with the account. Changes are therefore sorted by account and applied in transactions that
 //! each touch few pages, with a checkpoint after each. This keeps syncs of the message log, on the same disk, fast.
@@ -18,23 +18,23 @@ use crate::log::pace::Pacer;
 
 /// Maximum cached accounts.
 const MAX_CACHED_ACCOUNTS: usize = 100_000;
-/// Maximum changes per paced transaction.
+/// Maximum changes per transaction while indexing is throttled.
 const MAX_CHANGES_PER_TRANSACTION: usize = 1 << 14;
 
-/// One record of the log, without its payload.
+/// One record of the message log with its position, but without its payload.
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) place: RecordPosition,
     pub(crate) event: Event,
 }
 
-/// Applies log changes to the index.
+/// Applies message log changes to the index.
 #[derive(Debug, Default)]
 pub(crate) struct IndexUpdater {
     accounts: HashMap<String, CachedAccount>,
     /// Whether the index is being rebuilt. No position is saved until the end, so an interrupted rebuild starts over.
     pub(crate) rebuilding: bool,
-    /// Set while the server is running, to limit the effect on appends.
+    /// Slows indexing down so that it does not delay appends. Set only while the server is running.
     pub(crate) throttle: Option<Throttle>,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Throttle {
     pace: Pacer,
     /// Target number of changed pages per transaction.
     pages: usize,
-    /// Estimated number of changes that touch that many pages.
+    /// Estimated number of changes that touch the target number of pages.
     changes: usize,
     /// Size of SQLite's write-ahead log at the last checkpoint, in pages.
     logged: i64,
@@ -57,7 +57,7 @@ struct CachedAccount {
     lead: i64,
 }
 
-/// Row changes waiting to be applied. Changes to a row that is new in this batch are merged in memory.
+/// Changes to index rows that wait to be applied. Changes to a row that is new in this batch are merged in memory.
 #[derive(Debug, Default)]
 struct Batch {
     steps: Vec<RowChange>,
@@ -72,8 +72,8 @@ fn begin(connection: &mut Connection) -> rusqlite::Result<Transaction<'_>> {
 // === impl IndexUpdater ===
 
 impl IndexUpdater {
-    /// Applies the changes and records that the index covers the log up to `position`. Idempotent, so all changes can
-    /// be replayed after an interruption.
+    /// Applies the changes and records that the index covers the message log up to `position`. Idempotent, so all
+    /// changes can be replayed after an interruption.
     pub(crate) fn apply(
         &mut self,
         connection: &mut Connection,
@@ -90,7 +90,7 @@ impl IndexUpdater {
         done
     }
 
-    /// Applies account-level changes and collects the row changes.
+    /// Applies the changes to accounts (epoch, erasure) at once, and collects the changes to index rows in a batch.
     fn batch(
         &mut self,
         connection: &mut Connection,
@@ -135,7 +135,7 @@ impl IndexUpdater {
         Ok(batch)
     }
 
-    /// Applies the row changes, a few accounts per transaction.
+    /// Applies the changes to index rows, a few accounts per transaction.
     fn write(
         &mut self,
         connection: &mut Connection,
@@ -182,7 +182,8 @@ impl IndexUpdater {
             let mut account = self.account(connection, &row.account)?;
             let lead = row.id().time().saturating_sub(message.received);
             if account.lead < signed(lead) {
-                // Round up, so that it rarely needs an update.
+                // `lead` is how far an id's time can be ahead of the receive time. Round it up, so that it rarely
+                // needs an update.
                 account.lead = signed(lead.checked_next_power_of_two().unwrap_or(lead));
                 let sql = "UPDATE accounts SET lead = ?2 WHERE number = ?1";
                 let mut update = connection.prepare_cached(sql)?;
@@ -228,7 +229,7 @@ impl IndexUpdater {
         Ok(account)
     }
 
-    /// Looks up an account; `None` if it has no log.
+    /// Looks up an account in the index; `None` if it has no message log.
     fn known(
         &mut self,
         connection: &Connection,
@@ -292,7 +293,7 @@ impl Throttle {
         }
     }
 
-    /// How many changes the next transaction makes: all of them when the index is far behind.
+    /// Number of changes for the next transaction; unlimited when the index is far behind.
     fn changes(&self) -> usize {
         if self.pace.is_late() {
             usize::MAX
@@ -351,7 +352,8 @@ impl Batch {
         }
     }
 
-    /// Clears the archived and owed flags of an erased log's rows, which reappear when the index is rebuilt.
+    /// Clears the archived and owed (undelivered) flags of an erased account's messages, which would otherwise
+    /// reappear when the index is rebuilt.
     fn give_up(
         &mut self,
         connection: &Connection,

@@ -30,7 +30,7 @@ fn identity(path: &Path) -> io::Result<String> {
 }
 
 impl IndexFileState {
-    /// Determines the state of the index at `path`.
+    /// Detects whether the index at `path` is the original file, or a copy taken while it was in use.
     pub(crate) fn found(connection: &Connection, path: &Path) -> rusqlite::Result<Self> {
         let file = connection.query_row("SELECT file FROM state", [], |row| row.get(0));
         let file: Option<String> = file.optional()?.flatten();
@@ -64,7 +64,8 @@ pub(crate) fn check(path: &Path, found: IndexFileState) -> Result<(), OpenError>
         return open::check(path, &reader, CheckDepth::Pages).map(drop);
     }
     let is_checked = open::check(path, &reader, CheckDepth::Contents)?;
-    // Each segment counts the rows that refer to it.
+    // The `segments` table counts the index rows that refer to each segment. In a consistent copy these counts agree
+    // with the `rows` table.
     let sql = "SELECT (SELECT total(live) FROM segments) = count(*)
             AND (SELECT total(live * number) FROM segments) = total(segment) FROM rows";
     let agrees = || reader.query_row(sql, [], |row| row.get(0));

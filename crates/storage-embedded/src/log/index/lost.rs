@@ -1,4 +1,4 @@
-//! Rows whose records cannot be read.
+//! Finds and deletes the index rows of messages whose records cannot be read.
 
 use rusqlite::{Connection, TransactionBehavior};
 
@@ -7,7 +7,7 @@ use crate::log::frame::RecordPosition;
 use crate::log::journal::Position;
 use crate::log::repair::LostRow;
 
-/// The rows that refer to a part of a segment.
+/// Lists the indexed messages whose records start between `from` and offset `to` of the same segment.
 pub(crate) fn lost(
     connection: &Connection,
     from: RecordPosition,
@@ -33,8 +33,8 @@ pub(crate) fn lost(
     Ok(rows)
 }
 
-/// Deletes the rows that point into a range of a segment. If the index position is in that range, rewinds it to the
-/// start of the range.
+/// Deletes the index rows that point into a range of a segment. If the index position is in that range, rewinds it to
+/// the start of the range.
 pub(crate) fn give_up(
     connection: &mut Connection,
     from: Position,
@@ -60,7 +60,7 @@ pub(crate) fn give_up(
     transaction.commit()
 }
 
-/// Deletes the rows that point into a missing segment.
+/// Deletes the index rows that point into a missing segment.
 pub(crate) fn give_up_segment(connection: &mut Connection, number: u32) -> rusqlite::Result<()> {
     let from = Position {
         place: RecordPosition {
@@ -73,7 +73,7 @@ pub(crate) fn give_up_segment(connection: &mut Connection, number: u32) -> rusql
     super::forget_segment(connection, number)
 }
 
-/// Resets the index position to the end of the log if its segment is not in `there`.
+/// Resets the index position to the end of the message log, if its segment is not among the existing ones (`there`).
 pub(crate) fn go_back(
     connection: &Connection,
     there: &[u32],
@@ -89,7 +89,7 @@ pub(crate) fn go_back(
     }
 }
 
-/// The last record of each segment that a row refers to.
+/// For each segment, the position of the last record that the index refers to.
 pub(crate) fn last_places(connection: &Connection) -> rusqlite::Result<Vec<RecordPosition>> {
     let mut statement =
         connection.prepare_cached("SELECT segment, max(offset) FROM rows GROUP BY segment")?;
@@ -102,7 +102,7 @@ pub(crate) fn last_places(connection: &Connection) -> rusqlite::Result<Vec<Recor
     statement.query_map([], place)?.collect()
 }
 
-/// The segments that rows point to but that are not in `there`.
+/// The segments that the index points to but that are not among the existing ones (`there`).
 pub(crate) fn missing(connection: &Connection, there: &[u32]) -> rusqlite::Result<Vec<u32>> {
     let sql = "SELECT number FROM segments WHERE live > 0 ORDER BY number";
     let mut statement = connection.prepare_cached(sql)?;

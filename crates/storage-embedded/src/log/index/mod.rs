@@ -1,7 +1,7 @@
-//! SQLite index of the log: rows, their search keys and the positions of their records.
+//! SQLite index of the message log: one row per account and message, with search keys and the position of its record.
 //!
-//! The index lags behind the log and is derived entirely from it. It stores its position, and recovery replays the
-//! log from there. An unusable index (`copy_check.rs`) is rebuilt.
+//! The index lags behind the message log and is derived entirely from it. The index stores its position, and recovery
+//! replays the message log from there. An unusable index (`copy_check.rs`) is rebuilt.
 
 mod apply;
 mod copy_check;
@@ -41,7 +41,7 @@ const CACHE_KIB: i64 = 8 << 10;
 /// checkpoints in small steps ([`checkpoint`]).
 const CHECKPOINT_PAGES: i64 = 16 << 10;
 
-/// Opens the index for writing, and makes it if it is not there.
+/// Opens the index for writing, and creates it if it does not exist.
 pub(crate) fn open(path: &Path) -> Result<Connection, OpenError> {
     let failed = |doing: &str| {
         let doing = doing.to_owned();
@@ -134,7 +134,7 @@ pub(crate) fn checkpoint(connection: &Connection) -> rusqlite::Result<Checkpoint
     })
 }
 
-/// The log position up to which the index is complete; `None` if it is new.
+/// The message log position up to which the index is complete; `None` if the index is new.
 pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Position>> {
     let sql = "SELECT segment, offset, chain FROM state";
     let position = |row: &rusqlite::Row<'_>| {
@@ -150,7 +150,8 @@ pub(crate) fn position(connection: &Connection) -> rusqlite::Result<Option<Posit
     statement.query_row([], position).optional()
 }
 
-/// The position up to which this account is indexed. While a batch is being applied, it differs between accounts.
+/// The message log position up to which this account is indexed. While a batch is being applied, that position differs
+/// between accounts.
 pub(crate) fn contained(
     connection: &Connection,
     account: Option<i64>,
@@ -188,7 +189,7 @@ fn hash(address: &str) -> i64 {
     i64::from_le_bytes(first)
 }
 
-/// Converts an order or a time to SQLite's integer type, saturating.
+/// Converts a message id's sort key, or a timestamp, to SQLite's integer type, saturating.
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -1,4 +1,4 @@
-//! Index queries. Their cost depends on the size of the result, not of the log.
+//! Index queries. Their cost depends on the size of the result, not of the message log.
 //!
 //! SQLite has no statistics on the rows and would choose full scans, so each statement names the SQL index it needs.
 
@@ -14,7 +14,7 @@ use rusqlite::{Connection, OptionalExtension, Row, params_from_iter};
 use super::{account, hash, parts, signed};
 use crate::log::frame::RecordPosition;
 
-/// A row's id, flags and record position.
+/// Where a stored message is: its id and the position of its record, with its archived and owed (undelivered) flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FoundRow {
     pub(crate) id: RowId,
@@ -26,22 +26,22 @@ pub(crate) struct FoundRow {
 /// An account's entry in the index.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IndexedAccount {
-    /// Its row number in `accounts`; `None` if it has no log.
+    /// The account's key in the `accounts` table; `None` if it has no message log.
     pub(crate) number: Option<i64>,
-    /// The epoch of its home.
+    /// The epoch (fencing token) of the account's current home.
     pub(crate) epoch: u64,
-    /// The last id that was ever given.
+    /// The id of the last message that was ever appended for the account.
     pub(crate) last: Option<RowId>,
-    /// Largest lead of an id over its message's receive time, in milliseconds.
+    /// The most by which the time in a message id is ahead of that message's receive time, in milliseconds.
     lead: u64,
 }
 
 /// Conditions and direction of an archive query.
 #[derive(Clone, Debug)]
 pub(crate) struct RowQuery {
-    /// Exclusive lower bound of the order.
+    /// Exclusive lower bound for the sort key of message ids.
     after: i64,
-    /// Exclusive upper bound of the order.
+    /// Exclusive upper bound for the sort key of message ids.
     before: i64,
     /// Inclusive range of receive times.
     received: Option<(i64, i64)>,
@@ -73,7 +73,7 @@ impl FoundRow {
         })
     }
 
-    /// Points the row to its rewritten record, unless it has already left `from`.
+    /// Points this message to its rewritten record at `to`, unless it no longer points to `from`.
     pub(crate) fn relocate(&mut self, from: RecordPosition, to: RecordPosition) {
         if self.place == from {
             self.place = to;
@@ -122,7 +122,7 @@ impl IndexedAccount {
         })
     }
 
-    /// How many rows are owed.
+    /// Counts the account's stored messages that no client has confirmed.
     pub(crate) fn owed(&self, connection: &Connection) -> rusqlite::Result<u64> {
         let sql = "SELECT count(*) FROM rows INDEXED BY rows_owed WHERE account = ?1 AND owed = 1";
         if self.number.is_none() {
@@ -133,7 +133,8 @@ impl IndexedAccount {
         Ok(count.cast_unsigned())
     }
 
-    /// The highest ingress count of each session, among rows with an order of at least `since`.
+    /// The highest stanza sequence number of each sending session, among messages whose id has a sort key of at least
+    /// `since`.
     pub(crate) fn arrivals(
         &self,
         connection: &Connection,
@@ -150,7 +151,8 @@ impl IndexedAccount {
         arrivals.collect()
     }
 
-    /// The row with this ingress id, among rows with an order of at least `since`.
+    /// Finds a duplicate: the message with this deduplication id, among those whose id has a sort key of at least
+    /// `since`.
     pub(crate) fn arrived(
         &self,
         connection: &Connection,
@@ -166,7 +168,7 @@ impl IndexedAccount {
         statement.query_row(wanted, |row| id(row, 0)).optional()
     }
 
-    /// Reads up to `limit` matching rows, starting at the requested end.
+    /// Finds up to `limit` archived messages that match the query, starting at the oldest or newest as it specifies.
     pub(crate) fn rows(
         &self,
         connection: &Connection,
@@ -186,7 +188,7 @@ impl IndexedAccount {
         rows.collect()
     }
 
-    /// Counts the matching rows, up to `limit`.
+    /// Counts the archived messages that match the query, up to `limit`.
     pub(crate) fn count(
         &self,
         connection: &Connection,
@@ -201,7 +203,7 @@ impl IndexedAccount {
         Ok(usize::try_from(count).unwrap_or_default())
     }
 
-    /// Up to `limit` rows that are owed, those after `after`.
+    /// Finds up to `limit` messages that no client has confirmed, oldest first, starting after the id `after`.
     pub(crate) fn owed_rows(
         &self,
         connection: &Connection,
@@ -218,7 +220,7 @@ impl IndexedAccount {
         rows.collect()
     }
 
-    /// The row with this id, whatever its flags.
+    /// Finds the message with this id, even if it is neither archived nor awaiting delivery.
     pub(crate) fn by_id(
         &self,
         connection: &Connection,
@@ -230,7 +232,8 @@ impl IndexedAccount {
         Ok(found.optional()?.filter(|found| found.id == id))
     }
 
-    /// Up to `limit` rows of the archive that have this origin, newest first, among the newest with a correspondent.
+    /// Finds up to `limit` archived messages whose `id` attribute has the digest `origin`, newest first. Only the
+    /// newest messages exchanged with `with` are searched.
     pub(crate) fn by_origin(
         &self,
         connection: &Connection,
@@ -238,7 +241,7 @@ impl IndexedAccount {
         origin: Origin,
         limit: usize,
     ) -> rusqlite::Result<Vec<FoundRow>> {
-        // The SQL index covers the inner scan.
+        // The SQL index `rows_by_bare` has all columns of the inner scan, so that scan does not read the table.
         let sql = format!(
             "SELECT {COLUMNS} FROM rows WHERE account = ?1 AND ord IN (
                 SELECT ord FROM (
@@ -264,7 +267,7 @@ impl IndexedAccount {
 // === impl RowQuery ===
 
 impl RowQuery {
-    /// The conditions for a page.
+    /// Builds the index query for one page of the archive.
     pub(crate) fn page(query: &PageQuery) -> Self {
         let mut wanted = Self::matching(&query.filter);
         if let Some(after) = query.after {
@@ -277,7 +280,7 @@ impl RowQuery {
         wanted
     }
 
-    /// The conditions for a filter.
+    /// Builds the index query for all archived messages that match `filter`.
     pub(crate) fn matching(filter: &Filter) -> Self {
         let with = |with: &Jid| {
             let hash = hash(with.as_str());
@@ -313,7 +316,8 @@ impl RowQuery {
         let mut received = "";
         let mut times = Vec::new();
         if let Some((start, end)) = self.received {
-            // No id is earlier than its message, and none is later by more than the lead.
+            // The time in an id is never before the message's receive time, and at most `lead` after it. So the time
+            // range also bounds the ids.
             let order = |time: i64| RowId::order_at(time.cast_unsigned());
             after = after.max(signed(order(start)) - 1);
             let last = end.saturating_add(signed(of.lead)).saturating_add(1);
@@ -335,7 +339,7 @@ fn limit_of(limit: usize) -> i64 {
     i64::try_from(limit).unwrap_or(i64::MAX)
 }
 
-/// Up to `limit` accounts of a host that have a log, those whose localparts come after `after`.
+/// Lists up to `limit` accounts of a host that have a message log, starting after the localpart `after`.
 pub(crate) fn accounts(
     connection: &Connection,
     host: &str,

@@ -12,15 +12,15 @@ use crate::log::frame::RecordPosition;
 /// A change to one index row.
 #[derive(Debug)]
 pub(super) enum RowChange {
-    /// Inserts a row, unless it exists.
+    /// Inserts an index row, unless it exists.
     Add(NewRow),
-    /// Clears the owed flag of the row with this account number and id.
+    /// Marks the message with this account number and id as delivered.
     Confirm(i64, RowId),
-    /// Points the row from this old position to its rewritten record.
+    /// Points an index row from this old record position to the rewritten record.
     Move(RecordPosition, NewRow),
 }
 
-/// A row, as its record describes it.
+/// A row to insert into the index, built from a message's record.
 #[derive(Debug)]
 pub(super) struct NewRow {
     pub(super) account: i64,
@@ -36,11 +36,11 @@ pub(super) struct NewRow {
     pub(super) owed: bool,
 }
 
-/// Applies row changes within one transaction.
+/// Applies changes to index rows within one transaction.
 pub(super) struct RowWriter<'a> {
     connection: &'a Connection,
     insert: CachedStatement<'a>,
-    /// Per segment: the changes to its total and live row counts.
+    /// Per segment: the changes to its counts of all messages and of those that the index still refers to.
     segments: HashMap<u32, (i64, i64)>,
 }
 
@@ -51,7 +51,7 @@ impl RowChange {
         self.row().0
     }
 
-    /// Sort key (account, order). A stable sort keeps the changes to one row in order.
+    /// Sort key: the account, then the message id's order. A stable sort keeps the changes to one message in sequence.
     pub(super) fn row(&self) -> (i64, u64) {
         match self {
             Self::Add(row) | Self::Move(_, row) => (row.account, row.id.order()),
@@ -74,8 +74,8 @@ impl<'a> RowWriter<'a> {
         })
     }
 
-    /// Applies one change. A move of an unknown row inserts it during a rebuild, where the original record may be
-    /// gone. Otherwise retention has removed the row.
+    /// Applies one change. During a rebuild, moving an unknown row inserts it, because the original record may be
+    /// gone. At other times such a move is ignored: retention has removed the row.
     pub(super) fn change(&mut self, step: &RowChange, rebuilding: bool) -> rusqlite::Result<()> {
         match step {
             RowChange::Add(row) => self.add(row),
@@ -125,7 +125,8 @@ impl<'a> RowWriter<'a> {
         Ok(())
     }
 
-    /// Points a row to its rewritten record. Returns whether it pointed to `from`.
+    /// Points an index row to its rewritten record. Returns false, and changes nothing, if the row did not point to
+    /// `from`.
     fn relocate(&mut self, from: RecordPosition, row: &NewRow) -> rusqlite::Result<bool> {
         let sql = "UPDATE rows SET segment = ?1, offset = ?2
             WHERE account = ?3 AND ord = ?4 AND salt = ?5 AND segment = ?6 AND offset = ?7";
@@ -152,7 +153,7 @@ impl<'a> RowWriter<'a> {
     }
 }
 
-/// Adds to the counts of the segments.
+/// Adds the given differences to each segment's counts of total and live (still referenced) messages.
 pub(super) fn count(
     connection: &Connection,
     segments: impl IntoIterator<Item = (u32, (i64, i64))>,

@@ -1,4 +1,4 @@
-//! Removal from the index: expired and surplus rows, erased logs, and unreferenced segments.
+//! Removal from the index: expired and surplus messages, erased message logs, and unreferenced segments.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,28 +10,28 @@ use super::rows;
 use super::signed;
 use crate::log::frame::RecordPosition;
 
-/// A segment is compacted when fewer than one in this many of its rows are live.
+/// A segment is compacted when the index still refers to fewer than one in this many of its messages.
 const COMPACTION_RATIO: i64 = 4;
 
-/// Rows of logs that were erased.
+/// A batch of index rows that belong to erased message logs and are still to be deleted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ErasedRows {
-    /// Per log number: the exclusive upper bound of the orders to remove.
+    /// Per account number: the sort key below which that account's index rows are deleted.
     ends: Vec<(i64, i64)>,
-    /// Positions of their records.
+    /// Positions of the erased messages' records.
     pub(crate) places: Vec<RecordPosition>,
 }
 
 /// Segments whose space can be reclaimed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReclaimableSegments {
-    /// No row refers to these.
+    /// Segments that the index no longer refers to, which can be removed.
     pub(crate) empty: Vec<u32>,
-    /// Few rows refer to this one.
+    /// A segment with few messages that are still needed, which is worth compacting.
     pub(crate) sparse: Option<u32>,
 }
 
-/// Selects an account's rows by their flags, and the SQL index that finds them.
+/// Selects an account's index rows by their archived and owed (undelivered) flags, and names the SQL index for them.
 #[derive(Clone, Copy, Debug)]
 enum RowSelection {
     Archived,
@@ -40,7 +40,7 @@ enum RowSelection {
     All,
 }
 
-/// One step of retention for an account.
+/// Runs one step of retention on an account's message log.
 pub(crate) fn trim(
     connection: &mut Connection,
     account: &str,
@@ -84,7 +84,7 @@ pub(crate) fn trim(
     Ok(trimmed)
 }
 
-/// The order below which the archive may keep nothing.
+/// The sort key below which messages must leave the archive, because of their age or the limit on their number.
 fn archive_end(
     connection: &Connection,
     account: i64,
@@ -103,7 +103,7 @@ fn archive_end(
     Ok(surplus.map_or(by_age, |newest| by_age.max(newest.saturating_add(1))))
 }
 
-/// Clears the selected flag on the oldest rows.
+/// Clears the flags that `which` selects on the account's oldest index rows.
 fn leave(
     connection: &Connection,
     which: RowSelection,
@@ -124,7 +124,7 @@ fn leave(
         .execute((account, below, limit))
 }
 
-/// Clears the owed flag of expired rows. Returns how many of them are not archived either, and thus lost.
+/// Stops delivery of expired undelivered messages. Returns how many of them are not archived either, and thus lost.
 fn lose(
     connection: &Connection,
     (account, below, limit): (i64, i64, i64),
@@ -152,7 +152,8 @@ fn any(
     statement.query_row((account, below), |row| row.get(0))
 }
 
-/// Deletes the oldest selected rows, and records the highest deleted id as the account's floor.
+/// Deletes the oldest selected index rows. Saves the highest deleted id with the account, so that later ids stay above
+/// it.
 fn forget(
     connection: &Connection,
     which: RowSelection,
@@ -186,7 +187,8 @@ fn forget(
     Ok(())
 }
 
-/// Remaining rows of erased logs: up to `limit` rows in up to `segments` segments. `None` if there is no such log.
+/// Finds index rows of erased message logs: up to `limit` rows in up to `segments` segments. `None` if no erasure is
+/// pending.
 pub(crate) fn erased(
     connection: &Connection,
     limit: usize,
@@ -224,7 +226,7 @@ pub(crate) fn erased(
     Ok(Some(erased).filter(|erased| !erased.ends.is_empty()))
 }
 
-/// Removes these rows, and the logs that have no others.
+/// Deletes these index rows, and each erased account that then has no rows left.
 pub(crate) fn forget_erased(
     connection: &mut Connection,
     erased: &ErasedRows,
@@ -261,7 +263,7 @@ pub(crate) fn spare(
     Ok(spare)
 }
 
-/// Forgets a segment that was removed.
+/// Deletes the message counts of a segment that was removed.
 pub(crate) fn forget_segment(connection: &Connection, number: u32) -> rusqlite::Result<()> {
     let sql = "DELETE FROM segments WHERE number = ?1";
     connection.prepare_cached(sql)?.execute([number])?;
@@ -271,7 +273,7 @@ pub(crate) fn forget_segment(connection: &Connection, number: u32) -> rusqlite::
 // === impl RowSelection ===
 
 impl RowSelection {
-    /// The table and the condition, as part of a statement whose first parameter is the account.
+    /// The SQL table and condition for this selection, for a statement whose first parameter is the account.
     fn rows(self) -> &'static str {
         match self {
             Self::All => "rows WHERE account = ?1",

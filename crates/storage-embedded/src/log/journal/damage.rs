@@ -1,4 +1,4 @@
-//! Distinguishes corruption from the end of the log.
+//! Distinguishes corruption from the end of the message log.
 //!
 //! A write torn by a crash is the end. But each record stores how far its segment was durable when it was written,
 //! and a segment is started only when its predecessor is durable. If an intact record after the apparent end shows
@@ -10,26 +10,26 @@ use std::io;
 use super::{JournalError, Position, Segments, ZEROS};
 use crate::log::frame::{HEADER, Header, RecordPosition};
 
-/// Bytes scanned after the apparent end, in each segment.
+/// Bytes that are scanned for intact records after the apparent end of the message log, in each segment.
 const SCAN_WINDOW: usize = 8 << 20;
 /// Maximum number of zero bytes at the start of a header.
 const LEADING_ZEROS: usize = 3;
 /// A record never ends with this many zero bytes.
 const TRAILING_ZEROS: usize = 8;
 
-/// Whether the log reaches a given position.
+/// Whether the message log reaches a given position, such as the one stored in the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PositionCheck {
-    /// The log contains the data written just before the position.
+    /// The message log contains the data written just before the position.
     Reached,
-    /// The log ends here, before the position.
+    /// The message log ends at this earlier position.
     EndsEarly(RecordPosition),
-    /// The log has different contents at the position.
+    /// The message log has different contents at the position.
     Diverged,
 }
 
 impl Segments {
-    /// Fails if there are acknowledged records after the apparent end.
+    /// Fails if there are acknowledged records after the apparent end of the message log.
     pub(crate) fn check_end(&self, end: Position) -> Result<(), JournalError> {
         let RecordPosition { segment, offset } = end.place;
         let mut went_on = self.was_durable(segment, offset)?;
@@ -42,7 +42,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Checks whether the log reaches a position. The position's segment must exist.
+    /// Checks whether the message log reaches a position. The position's segment must exist.
     pub(crate) fn check_position(&self, position: Position) -> Result<PositionCheck, JournalError> {
         let RecordPosition { segment, offset } = position.place;
         let mut end = Position {
@@ -60,7 +60,8 @@ impl Segments {
         if end.place >= position.place {
             return Ok(PositionCheck::Diverged);
         }
-        // A damaged record is not the end if data was written up to the position.
+        // If the bytes just before the position are not zeros, the message log did reach it: reading stopped at a
+        // damaged record, not at the end.
         let mut last = [0; TRAILING_ZEROS];
         let place = u64::from(offset).saturating_sub(TRAILING_ZEROS as u64);
         self.get(segment)?.read_at(&mut last, place)?;

@@ -20,19 +20,19 @@ pub(crate) use segments::Segments;
 use unsynced::UnsyncedBytes;
 pub(crate) use unsynced::{PendingSync, SharedSegment};
 
-/// Size of a probe write.
+/// Size of the test write that checks whether a failed disk works again.
 const PROBE_BYTES: usize = 16 << 10;
 /// Buffer of zeros; the unit in which segments are preallocated.
 static ZEROS: [u8; 1 << 16] = [0; 1 << 16];
 
-/// The end of the log: where the next record goes, and the checksum of the one before.
+/// A position between two records: where the next record starts, and the checksum of the previous record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
     pub(crate) place: RecordPosition,
     pub(crate) chain: u32,
 }
 
-/// Why the log cannot be read or written.
+/// Why the message log's segment files cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JournalError {
     /// An I/O error.
@@ -46,7 +46,7 @@ pub(crate) enum JournalError {
     Newer {
         /// The number of the segment.
         segment: u32,
-        /// Its version.
+        /// The segment's format version.
         version: u8,
     },
 }
@@ -58,15 +58,15 @@ pub(crate) struct Journal {
     /// Size at which the writer moves on to the next segment.
     segment_bytes: u32,
     file: Arc<SharedSegment>,
-    /// Whether the file grows with each group.
+    /// Whether the segment file was not preallocated, so that it grows with each write.
     grows: bool,
-    /// End offset of the leftovers of failed groups. After a segment's last group they could pass for further
-    /// records, and a reader would then not continue in the next segment.
+    /// End offset of the bytes that failed writes left behind. They are zeroed before the next segment starts: a
+    /// reader could mistake them for records, and would then not continue in the next segment.
     dirty_end: u32,
     end: Position,
-    /// Where the staged group ends.
+    /// Where the staged records (added, but not yet committed) end.
     staged: Position,
-    /// Up to where the file is durable for certain.
+    /// The offset up to which the segment file is known to be durable.
     durable: u32,
     group: Vec<u8>,
     synced: bool,
@@ -76,7 +76,7 @@ pub(crate) struct Journal {
 // === impl Journal ===
 
 impl Journal {
-    /// Creates the first segment of an empty log.
+    /// Creates the first segment of an empty message log.
     pub(crate) fn begin(segments: Arc<Segments>, segment_bytes: u32) -> io::Result<Self> {
         let file = segments.begin(1)?;
         let end = Position {
@@ -91,7 +91,7 @@ impl Journal {
         Ok(Self::at(segments, segment_bytes, file, end))
     }
 
-    /// Resumes at `end`, which recovery found and synced.
+    /// Resumes writing at `end`, the end of the message log that recovery found and synced.
     pub(crate) fn resume(
         segments: Arc<Segments>,
         segment_bytes: u32,
@@ -124,7 +124,7 @@ impl Journal {
         }
     }
 
-    /// Where the next group begins.
+    /// The end of the committed records, where the next group of records begins.
     pub(crate) fn end(&self) -> Position {
         self.end
     }
@@ -134,7 +134,7 @@ impl Journal {
         &self.file
     }
 
-    /// Bytes that are staged.
+    /// Size in bytes of the staged records, which wait for the next commit.
     pub(crate) fn staged(&self) -> usize {
         self.group.len()
     }
@@ -166,7 +166,7 @@ impl Journal {
         self.end.place.offset >= self.segment_bytes || (self.grows && prepared)
     }
 
-    /// Whether the segment grows with each group.
+    /// Whether the current segment was not preallocated, so that it grows with each write.
     pub(crate) fn grows(&self) -> bool {
         self.grows
     }
@@ -194,7 +194,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Overwrites the leftovers of failed groups with zeros.
+    /// Overwrites the bytes that failed writes left behind with zeros.
     fn clean(&mut self) -> io::Result<()> {
         let end = u64::from(self.end.place.offset);
         if u64::from(self.dirty_end) <= end {
@@ -207,7 +207,8 @@ impl Journal {
         self.file.file().write_at(&vec![0; left], end)
     }
 
-    /// Writes the staged group. When that fails, nothing was appended, and the next group takes its place.
+    /// Writes the staged group of records. If that fails, nothing counts as appended, and the next group overwrites
+    /// it.
     pub(crate) fn write(&mut self) -> io::Result<()> {
         self.file.mend(&self.unsynced)?;
         if self.unsynced.is_full() {
@@ -226,8 +227,8 @@ impl Journal {
     /// Syncs all written data.
     pub(crate) fn sync(&mut self) -> io::Result<()> {
         if !self.synced {
-            // `unsynced` does not hold the staged group. If a sync failed after that was written, this one must fail
-            // too.
+            // Rewrite the data of a failed sync only if no group is staged. `unsynced` has no copy of the staged
+            // group, so if a sync failed after that group was written, this sync must fail too.
             if self.group.is_empty() {
                 self.file.mend(&self.unsynced)?;
             }
@@ -238,7 +239,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Tests the disk by writing and syncing zeros after the end of the log.
+    /// Tests the disk by writing and syncing zeros after the end of the message log.
     pub(crate) fn probe(&mut self) -> io::Result<()> {
         if self.is_full() {
             self.next_segment()?;
@@ -250,7 +251,7 @@ impl Journal {
         self.file.sync()
     }
 
-    /// Commits the staged group to the log.
+    /// Commits the staged group of records, which advances the end of the message log.
     pub(crate) fn accept(&mut self) {
         if !self.synced {
             self.unsynced.add(self.end.place.offset.into(), &self.group);
@@ -262,7 +263,7 @@ impl Journal {
         self.group.clear();
     }
 
-    /// Forgets the staged group.
+    /// Discards the staged group of records after a failed write.
     pub(crate) fn abandon(&mut self) {
         self.dirty_end = self.dirty_end.max(self.staged.place.offset);
         self.staged = self.end;

@@ -27,7 +27,7 @@ pub(crate) struct Records<'a> {
     segments: &'a Segments,
     at: Position,
     file: Option<Arc<dyn Segment>>,
-    /// Buffered bytes, starting at `at`.
+    /// Bytes that were read ahead from the file, starting at the next record.
     ahead: Bytes,
 }
 
@@ -48,12 +48,12 @@ impl Segments {
 // === impl Records ===
 
 impl Records<'_> {
-    /// The position after the last record that was read: at the end, that of the log.
+    /// The position after the last record that was read. After the final record, this is the end of the message log.
     pub(crate) fn position(&self) -> Position {
         self.at
     }
 
-    /// The next record; `None` at the end of the log.
+    /// Reads the next record; `None` at the end of the message log.
     pub(crate) fn next(&mut self) -> Result<Option<Record>, JournalError> {
         loop {
             if let Some(record) = self.here()? {
@@ -65,7 +65,7 @@ impl Records<'_> {
         }
     }
 
-    /// The record at this position of this segment, if there is one.
+    /// Reads the next record within the current segment; `None` if no intact record follows.
     fn here(&mut self) -> io::Result<Option<Record>> {
         let RecordPosition { segment, .. } = self.at.place;
         let file = match &self.file {
@@ -96,7 +96,7 @@ impl Records<'_> {
         }))
     }
 
-    /// Reads at least this many bytes ahead, if there are as many.
+    /// Fills the read-ahead buffer with at least `want` bytes, if the file has that many.
     fn read_ahead(&mut self, file: &dyn Segment, want: usize) -> io::Result<()> {
         if self.ahead.len() < want {
             let mut bytes = vec![0; want.max(READ_AHEAD)];
@@ -121,7 +121,8 @@ impl Records<'_> {
         let Some(beginning) = self.segments.beginning(next)? else {
             return Ok(false);
         };
-        // Check the chain only between consecutive numbers: compaction may have removed the segments in between.
+        // Compare checksums only if the segment numbers are consecutive: compaction may have removed the segments in
+        // between.
         if beginning.chain != self.at.chain && next == number.saturating_add(1) {
             return Ok(false);
         }

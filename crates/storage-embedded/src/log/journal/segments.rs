@@ -23,11 +23,12 @@ const PREALLOCATION_SYNC_BYTES: u64 = 256 << 10;
 pub(crate) struct Segments {
     disk: Arc<dyn Disk>,
     open: Mutex<HashMap<u32, Arc<dyn Segment>>>,
-    /// Held while a segment gets its number.
+    /// Held while a segment file is created or renamed, so that the writer and the preallocator do not use the same
+    /// number.
     naming: Mutex<()>,
     /// Size of the zero-filled spare file, if it is ready.
     spare: Mutex<Option<u32>>,
-    /// The last segment that was prepared.
+    /// The number of the last segment that was preallocated.
     prepared: AtomicU32,
 }
 
@@ -44,7 +45,7 @@ impl Segments {
         })
     }
 
-    /// Makes all records from a position on durable, and fails if the apparent end is corruption.
+    /// Makes all records from a position on durable. Fails if the message log seems to end only because of corruption.
     ///
     /// Rewrites the data in the last segment: if a sync failed before the process exited, another sync alone would
     /// not write it.
@@ -101,10 +102,10 @@ impl Segments {
         open.insert(number, Arc::clone(file));
     }
 
-    /// Reads the record at a place.
+    /// Reads and verifies the body of the record at a position.
     pub(crate) fn read(&self, place: RecordPosition) -> Result<Bytes, JournalError> {
         let file = self.get(place.segment)?;
-        // Most records fit, and need one read.
+        // Most records fit into 1 KiB, and so need only one read.
         let mut bytes = vec![0; 1024];
         let read = file.read_at(&mut bytes, place.offset.into())?;
         bytes.truncate(read);
@@ -123,7 +124,7 @@ impl Segments {
         Ok(Bytes::from(bytes).slice(HEADER..end))
     }
 
-    /// How many bytes the record at a place has, as its header says.
+    /// The body length of the record at a position, according to its header.
     pub(crate) fn size(&self, place: RecordPosition) -> Result<usize, JournalError> {
         let header = self.header(place)?.ok_or(JournalError::Damaged(place))?;
         Ok(header.length)
@@ -203,7 +204,7 @@ impl Segments {
         Ok(())
     }
 
-    /// Whether this is the last segment that was prepared.
+    /// Whether this is the last segment that was preallocated.
     pub(super) fn is_prepared(&self, number: u32) -> bool {
         self.prepared.load(Ordering::Acquire) == number
     }

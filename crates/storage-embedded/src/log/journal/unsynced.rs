@@ -11,7 +11,7 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::log::disk::Segment;
 
-/// Maximum unsynced bytes kept; more forces a sync.
+/// Maximum unsynced bytes kept in memory. At this limit the writer syncs before its next write.
 const MAX_UNSYNCED_BYTES: usize = 1 << 20;
 
 /// How long the indexer waits for the writer's next sync before it syncs itself, which would delay appends.
@@ -36,15 +36,15 @@ struct SyncState {
     count: u64,
 }
 
-/// Marks the writes made to a segment so far, which still need a sync.
+/// The writes made to a segment up to some moment, which still need a sync.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingSync {
     file: Arc<SharedSegment>,
-    /// Number of successful syncs when the mark was taken.
+    /// The segment's number of successful syncs when the writes were made. Any later sync covers them.
     count: u64,
 }
 
-/// The bytes at the end of the log that no sync has covered.
+/// A copy of the bytes at the end of the message log that no sync has covered yet.
 #[derive(Debug, Default)]
 pub(super) struct UnsyncedBytes {
     place: u64,
@@ -79,7 +79,7 @@ impl SharedSegment {
         synced
     }
 
-    /// Marks all writes made so far.
+    /// Returns a handle with which another thread can make all writes so far durable.
     pub(crate) fn written(self: &Arc<Self>) -> PendingSync {
         PendingSync {
             file: Arc::clone(self),
@@ -101,7 +101,7 @@ impl SharedSegment {
 // === impl PendingSync ===
 
 impl PendingSync {
-    /// Waits briefly for another thread's sync to cover the marked writes, and otherwise syncs them.
+    /// Waits briefly for another thread's sync to cover the pending writes, and otherwise syncs them.
     pub(crate) fn sync(&self) -> io::Result<()> {
         let mut syncs = self.file.syncs.lock();
         let is_open = |syncs: &mut SyncState| syncs.count <= self.count && !syncs.failed;

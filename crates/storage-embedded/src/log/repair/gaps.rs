@@ -6,14 +6,14 @@ use crate::log::filler;
 use crate::log::frame::{HEADER, Header, PREAMBLE, RecordPosition, preamble, read_preamble};
 use crate::log::journal::{JournalError, Position, Segments, first_byte};
 
-/// Result of scanning a whole log.
+/// Result of scanning all segments of the message log for unreadable ranges.
 #[derive(Debug, Default)]
 pub(crate) struct GapScan {
     /// How many records can be read.
     pub(crate) records: u64,
     /// The unreadable ranges, in order.
     pub(crate) gaps: Vec<Gap>,
-    /// End of the log; `None` if it is empty.
+    /// End of the message log; `None` if it has no segments.
     pub(crate) end: Option<Position>,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct Gap {
     pub(crate) at: Position,
     /// Offset of the next readable record.
     pub(crate) to: u32,
-    /// The predecessor checksum that the next readable record expects.
+    /// The checksum that the next readable record expects its previous record to have.
     pub(crate) chain: u32,
     /// Whether the gap includes the segment's preamble.
     pub(crate) preamble: bool,
@@ -40,12 +40,12 @@ struct SegmentScanner<'a> {
     bytes: &'a [u8],
     at: Position,
     preamble: bool,
-    /// The segment's expected end and last checksum, as far as the next segment or the index tells them.
+    /// The segment's expected end offset and last checksum, if they are known from the next segment or the index.
     went: Option<(u32, Option<u32>)>,
     scan: &'a mut GapScan,
 }
 
-/// Scans all segments. `indexed` is the index position, which the log must have reached.
+/// Scans all segments. `indexed` is the index position, which the message log must have reached.
 pub(crate) fn scan(
     segments: &Segments,
     list: &[u32],
@@ -64,7 +64,8 @@ pub(crate) fn scan(
         let bytes = read_all(segments, *number)?;
         let next = begun.get(index + 1).copied();
         let went = match next {
-            // Not consecutive: compaction removed the segments in between.
+            // Use the next segment only if its number is consecutive. Otherwise compaction removed the segments in
+            // between.
             Some(next) if next == number.saturating_add(1) => {
                 let chain = segments.beginning(next)?.map(|beginning| beginning.chain);
                 Some((last_byte(&bytes), chain))
@@ -117,7 +118,7 @@ impl Gap {
         }
     }
 
-    /// Where it ends.
+    /// The position at which the gap ends.
     pub(crate) fn end(&self) -> RecordPosition {
         RecordPosition {
             offset: self.to,
@@ -165,8 +166,8 @@ fn write(bytes: &mut Vec<u8>, at: usize, what: &[u8]) {
 // === impl SegmentScanner ===
 
 impl SegmentScanner<'_> {
-    /// Scans to the end of the segment. If a later segment exists (`goes_on`), every intact record belongs to the
-    /// log.
+    /// Scans to the end of the segment. If a later segment exists (`goes_on`), every intact record counts as part of
+    /// the message log, because this segment cannot end in a torn write.
     fn run(&mut self, goes_on: bool) {
         loop {
             let from = self.at.place.offset;
@@ -190,7 +191,8 @@ impl SegmentScanner<'_> {
         }
         let end = self.at.place.offset;
         let Some((to, chain)) = self.went else { return };
-        // The next segment has the checksum of the last record, and the index has its end offset.
+        // Check whether records are missing at the end: the next segment stores the checksum of this segment's last
+        // record, and the index stores that record's end offset.
         let is_short = match chain {
             Some(chain) => chain != self.at.chain && (goes_on || to > end),
             None => to > end,
@@ -222,7 +224,7 @@ impl SegmentScanner<'_> {
         self.scan.records += 1;
     }
 
-    /// The next intact record from the current position that belongs to the log.
+    /// Searches from the current position for the next intact record that `belongs` accepts.
     fn next_whole(
         &self,
         belongs: impl Fn(&Header, RecordPosition) -> bool,

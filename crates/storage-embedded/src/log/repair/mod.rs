@@ -29,42 +29,42 @@ pub struct LogReport {
     pub segments: usize,
     /// How many records can be read.
     pub records: u64,
-    /// The unreadable ranges.
+    /// The ranges of the message log that cannot be read.
     pub losses: Vec<Loss>,
 }
 
-/// A part of the log that cannot be read.
+/// A byte range of a segment file that cannot be read, with the messages that were in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The name of the file.
+    /// The name of the segment file.
     pub file: String,
     /// Offset of the first unreadable byte.
     pub from: u64,
     /// Length of the range in bytes.
     pub bytes: u64,
-    /// The rows that the index has for this range.
+    /// The messages that were in this range, according to the index.
     pub rows: Vec<LostRow>,
-    /// Whether more rows may be lost, because the index had not reached the end of the range.
+    /// Whether more messages may be lost, because the index had not reached the end of the range.
     pub uncertain: bool,
 }
 
-/// A row whose message cannot be read.
+/// A stored message that cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LostRow {
-    /// The account whose log had the row.
+    /// The account whose message log contained the message.
     pub account: String,
-    /// Its id.
+    /// The id under which the message was stored.
     pub id: RowId,
-    /// It was in the archive.
+    /// Whether the message was in the archive.
     pub archived: bool,
-    /// It had not been delivered.
+    /// Whether the message was still awaiting delivery.
     pub owed: bool,
 }
 
 /// Reads a whole message log and reports any damage, without changing it.
 ///
 /// # Errors
-/// A server uses it, or its files cannot be opened.
+/// A server is using the message log, or its files cannot be opened.
 pub fn check_log(path: &Path) -> Result<LogReport, OpenError> {
     let work = LogRepair::begin(path)?;
     work.report().map(|(report, _)| report)
@@ -73,10 +73,10 @@ pub fn check_log(path: &Path) -> Result<LogReport, OpenError> {
 /// Repairs a message log by discarding unreadable records, so that a server can open it again.
 ///
 /// Each damaged file is kept with the suffix `.damaged`. After an interruption, the next repair finds the remaining
-/// gaps, but can no longer list the rows that were in them.
+/// gaps, but can no longer list the messages that were in them.
 ///
 /// # Errors
-/// A server uses it, or its files cannot be opened or written.
+/// A server is using the message log, or its files cannot be opened or written.
 pub fn repair_log(path: &Path) -> Result<LogReport, OpenError> {
     let mut work = LogRepair::begin(path)?;
     let (report, scan) = work.report()?;
@@ -84,7 +84,7 @@ pub fn repair_log(path: &Path) -> Result<LogReport, OpenError> {
     Ok(report)
 }
 
-/// A locked log that is being checked or repaired.
+/// A locked message log that is being checked or repaired.
 struct LogRepair<'a> {
     path: &'a Path,
     connection: Connection,
@@ -103,7 +103,7 @@ impl<'a> LogRepair<'a> {
         let known = segments.check_versions().map_err(RecoveryError::from);
         known.map_err(|error| error.into_open_error(&file))?;
         let connection = match index::open(&file) {
-            // The next start rebuilds the index. Until then, lost rows cannot be identified.
+            // The next start rebuilds the corrupt index. Until then, lost messages cannot be identified.
             Err(OpenError::Corrupt { .. }) => index::open(Path::new(":memory:"))?,
             other => other?,
         };
@@ -120,7 +120,7 @@ impl<'a> LogRepair<'a> {
         error.into_open_error(&self.path.join(INDEX))
     }
 
-    /// Scans the log, and returns the report and the gaps.
+    /// Scans the message log, and returns the report and the unreadable ranges.
     fn report(&self) -> Result<(LogReport, GapScan), OpenError> {
         let found = || -> Result<_, RecoveryError> {
             let list = self.segments.list().map_err(JournalError::from)?;
@@ -154,7 +154,7 @@ impl<'a> LogRepair<'a> {
         })
     }
 
-    /// The loss of a whole segment that rows point to.
+    /// Describes the loss of a whole segment file that the index still points to.
     fn missing(&self, number: u32) -> Result<Loss, RecoveryError> {
         let begin = RecordPosition {
             segment: number,
@@ -201,7 +201,7 @@ impl<'a> LogRepair<'a> {
 // === impl LogReport ===
 
 impl LogReport {
-    /// Whether nothing is lost.
+    /// Whether the message log is intact: no range is unreadable.
     pub fn is_whole(&self) -> bool {
         self.losses.is_empty()
     }
