@@ -14,7 +14,7 @@ use crate::{reply, terms};
 
 /// Number of accounts created concurrently.
 const CONCURRENT_CREATES: usize = 64;
-/// Attempts to delete an account that keeps gaining records of a new kind.
+/// Maximum attempts to delete an account. An attempt fails if the account concurrently gains a new kind of record.
 const MAX_ATTEMPTS: usize = 8;
 
 #[async_trait]
@@ -76,7 +76,8 @@ impl RedisStore {
     async fn create(&self, entities: Vec<(BareJid, Entity)>) -> Result<Vec<Created>, StoreError> {
         let mut created = Vec::with_capacity(entities.len());
         for some in entities.chunks(CONCURRENT_CREATES) {
-            // List the account first: readers skip listed accounts that do not exist.
+            // Add the account to its host's list before creating it. This is safe, because readers skip listed
+            // accounts that do not exist.
             let listed = some
                 .iter()
                 .map(|(account, _)| directory::enter(&self.wire, HostList::Accounts, account));
@@ -148,7 +149,8 @@ impl RedisStore {
         if existed {
             self.delete_keys(account).await?;
         }
-        // Also if the account does not exist: an earlier deletion may have stopped here.
+        // Clean up the search index and the host's list even if the account does not exist: an earlier deletion may
+        // have been interrupted at this point.
         terms::settle(&self.wire, account, &[]).await?;
         directory::leave(&self.wire, HostList::Accounts, account).await?;
         // The account may have been created again in the meantime.

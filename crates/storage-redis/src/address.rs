@@ -5,12 +5,12 @@ use std::net::Ipv6Addr;
 
 const DEFAULT_PORT: u16 = 6379;
 
-/// The address of a server.
+/// The address of a Redis server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Address {
-    /// A name, or an IP address without brackets.
+    /// A host name, or an IP address without brackets.
     pub host: String,
-    /// The port.
+    /// The TCP port.
     pub port: u16,
     /// Whether the server uses TLS.
     pub tls: bool,
@@ -64,7 +64,7 @@ impl Address {
         Ok(address)
     }
 
-    /// Reads `host:port`.
+    /// Parses `host:port`, where the port is optional.
     pub(crate) fn of(text: &str, tls: bool) -> Result<Self, AddressError> {
         let (host, port) = match text.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
             Some((host, "")) => (host, None),
@@ -72,7 +72,7 @@ impl Address {
                 host,
                 Some(port.strip_prefix(':').ok_or(AddressError::Port)?),
             ),
-            // An IPv6 address without brackets comes from servers, which always give a port.
+            // An IPv6 address without brackets occurs only in Redis replies, which always include a port.
             None => match text.rsplit_once(':') {
                 Some((host, port)) => (host, Some(port)),
                 None => (text, None),

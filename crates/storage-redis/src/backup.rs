@@ -21,7 +21,7 @@ use crate::{reply, rosters};
 
 /// `COUNT` argument of each `SCAN` call.
 const SCAN_COUNT: usize = 1000;
-/// Attempts to read an account that keeps gaining records of a new kind.
+/// Maximum attempts to read an account. A read is repeated if the account concurrently gains a new kind of record.
 const MAX_ATTEMPTS: usize = 8;
 
 /// Stored form of a record's search terms ([`Terms`]).
@@ -201,7 +201,7 @@ fn reading(keys: &Keys, kinds: &[String]) -> Vec<Cmd> {
     commands
 }
 
-/// The records of a kind, in the order of their names.
+/// Parses the `HGETALL` replies for the records of one kind and their search terms, sorted by name.
 fn records(kind: &str, data: Value, terms: Value) -> Result<Vec<DatumCopy>, StoreError> {
     let mut records = Vec::new();
     for (name, value) in reply::pairs(data)? {

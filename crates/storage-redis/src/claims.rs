@@ -1,4 +1,4 @@
-//! Claims and announcements: one key for each, and a set with the names of the announcements.
+//! `ClaimStore` implementation: one Redis key per claim or announcement, and a set with the announcements' names.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -100,7 +100,7 @@ impl ClaimStore for RedisStore {
             }
         }
         if !removals.is_empty() {
-            // If this fails, the next reader tries again.
+            // Remove expired announcements from the set. If this fails, the next reader tries again.
             drop(self.wire.write(&keys, removals, WhenFull::Refuse).await);
         }
         Ok(all)

@@ -102,7 +102,7 @@ pub enum Durability {
     Reply,
 }
 
-/// An invalid setting.
+/// An invalid setting in `[store.redis]`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{key} {what}")]
 pub struct ConfigError {

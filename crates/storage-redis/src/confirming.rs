@@ -30,8 +30,8 @@ impl AckRequirement {
 
     /// Appends the commands that wait for this connection's last write.
     ///
-    /// A replica answers `WAITAOF` with the offset it had synced before the request, and then stays silent for a
-    /// second. So `WAIT` goes first, and `WAITAOF` follows when the replica has synced.
+    /// `WAIT` is sent before `WAITAOF`, so that the replica has synced by the time `WAITAOF` asks. Otherwise a replica
+    /// answers with the offset that it had synced before the request, and then stays silent for a second.
     pub(crate) fn wait(self, pipe: &mut Pipeline) {
         let Self {
             durability,

@@ -142,7 +142,7 @@ impl RedisStore {
                 Ok(DataWritten::Done)
             }
         };
-        // Stale index entries: the new ones if the write failed, the previous ones if it succeeded.
+        // Remove stale search index entries: the new ones if the write failed, the previous ones if it succeeded.
         if !entries.is_empty() {
             Box::pin(terms::settle_entries(&self.wire, account, &entries)).await?;
         }
@@ -213,7 +213,7 @@ impl RedisStore {
         Ok(found)
     }
 
-    /// Fetches a search candidate, and returns it if it matches all terms.
+    /// Fetches a search candidate, and returns it if it matches all search terms.
     async fn look_at(
         &self,
         host: &str,
@@ -253,7 +253,7 @@ fn all_of(keys: &Keys, kind: &str) -> Cmd {
     command
 }
 
-/// The records of a kind, in the order of their names.
+/// Parses the `HGETALL` reply with the records of one kind, sorted by name.
 fn records(kind: &str, answer: Value) -> Result<Vec<Datum>, StoreError> {
     let datum = |(name, value)| {
         Ok(Datum {

@@ -21,18 +21,18 @@ use crate::{preflight, reply, tls};
 /// Name of the setting for the Sentinel password.
 const SENTINEL_PASSWORD: &str = "sentinel_password_file";
 
-/// Why the store cannot be opened. Unreachable servers are reported by the health check instead.
+/// Why the Redis store cannot be opened. Unreachable servers are reported by the health check instead.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// A setting is wrong.
+    /// A setting in `[store.redis]` is invalid.
     #[error("store.redis.{0}")]
     Config(#[from] ConfigError),
-    /// A file cannot be used.
+    /// A password or TLS file cannot be used.
     #[error("store.redis.{key}: {} {what}", path.display())]
     File {
         /// The setting that names the file.
         key: &'static str,
-        /// The file.
+        /// Path of the unusable file.
         path: PathBuf,
         /// What is wrong with the file.
         what: String,
@@ -40,15 +40,15 @@ pub enum OpenError {
     /// The Redis client library rejects an address.
     #[error("store.redis.urls cannot be used: {0}")]
     Address(String),
-    /// Tasks cannot be started.
+    /// The store's background tasks cannot be started, because their task scope is closed.
     #[error(transparent)]
     Scope(#[from] rookery_lifecycle::ScopeClosed),
 }
 
-/// Which server to connect to.
+/// Which Redis server to connect to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
-    /// The one at this address.
+    /// The server at this address.
     At(Address),
     /// The primary that the Sentinels report.
     Primary,
@@ -102,7 +102,7 @@ impl Dialer {
         };
         let mut connection = self.connect(&address, "password_file").await?;
         let mut pipe = Pipeline::new();
-        // Some services have no ROLE.
+        // Read the replication role from `INFO`, because some managed services lack the `ROLE` command.
         pipe.cmd("INFO").arg("replication");
         for script in self.scripts.all() {
             pipe.add_command(script.load());
@@ -151,7 +151,7 @@ impl Dialer {
 
     /// Builds `AUTH` and `SELECT`. The library's own handshake would hide why a server rejects them.
     fn login(&self, key: &str, password: Option<&str>) -> Pipeline {
-        // Sentinels have no databases, and users of their own.
+        // A Sentinel has no databases and has its own users, so it gets neither `SELECT` nor the configured user name.
         let is_sentinel = key == SENTINEL_PASSWORD;
         let mut pipe = Pipeline::new();
         if let Some(password) = password {
@@ -167,7 +167,7 @@ impl Dialer {
         pipe
     }
 
-    /// Creates the library's client for a server.
+    /// Creates the `redis` crate's client for a server.
     async fn client(&self, address: &Address) -> Result<Client, OpenError> {
         let (host, port) = (address.host.clone(), address.port);
         if !address.tls {
@@ -365,7 +365,7 @@ fn ranges(
         let port = primary.next().map(|port| reply::int(&port)).transpose()?;
         let short = |number| u16::try_from(number).unwrap_or_default();
         let address = Address {
-            // A server that does not know its own host name means the host that we connected to.
+            // A server that reports no host name for a slot refers to itself, so use the host that we connected to.
             host: if host.is_empty() || host == "?" {
                 asked.host.clone()
             } else {

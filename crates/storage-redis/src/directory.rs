@@ -31,7 +31,7 @@ impl HostList {
     }
 }
 
-/// Adds an account to a list.
+/// Adds an account to one of its host's lists.
 pub(crate) async fn enter(
     wire: &Dispatcher,
     list: HostList,
@@ -46,7 +46,7 @@ pub(crate) async fn enter(
         .map(drop)
 }
 
-/// Takes an account out of a list.
+/// Removes an account from one of its host's lists.
 pub(crate) async fn leave(
     wire: &Dispatcher,
     list: HostList,
@@ -61,7 +61,7 @@ pub(crate) async fn leave(
         .map(drop)
 }
 
-/// Up to `limit` accounts of a list, in the order of their localparts, those after `after`.
+/// Reads up to `limit` accounts from one of a host's lists, sorted by localpart and starting after `after`.
 pub(crate) async fn page(
     wire: &Dispatcher,
     list: HostList,

@@ -26,7 +26,7 @@ impl Failure {
         matches!(self, Self::Lost(_) | Self::Later(_))
     }
 
-    /// Maps the error text, if there is one.
+    /// Transforms the error text with a function, if the failure has a text.
     pub(crate) fn map_text(self, say: impl FnOnce(String) -> String) -> Self {
         match self {
             Self::Lost(text) => Self::Lost(say(text)),
@@ -65,7 +65,7 @@ impl From<&ServerError> for Failure {
                     .and_then(|details| details.split(' ').nth(1));
                 to.map_or(Self::Moved, |to| Self::Ask(to.to_owned()))
             }
-            // The primary has become a replica or lacks the scripts: reconnect.
+            // The primary has become a replica or lacks the Lua scripts, so reconnect.
             Some(ServerErrorKind::ReadOnly | ServerErrorKind::NoScript) => Self::Lost(text),
             Some(
                 ServerErrorKind::BusyLoading
@@ -117,7 +117,7 @@ pub(crate) fn is_lost(values: &[Value]) -> bool {
     answers.any(|one| matches!(among(std::slice::from_ref(one)), Some(Failure::Lost(_))))
 }
 
-/// The first error among the answers to a request.
+/// The first error among the replies to a request.
 pub(crate) fn among(values: &[Value]) -> Option<Failure> {
     values.iter().find_map(|value| match value {
         Value::ServerError(error) => Some(Failure::from(error)),

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Check interval while a server is unhealthy.
 const UNHEALTHY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Result of the latest health check.
+/// Result of the latest health check of the Redis servers.
 #[derive(Debug)]
 pub(crate) struct Health {
     fault: Mutex<Option<String>>,
@@ -179,7 +179,7 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> 
     }
     let mut findings = preflight::check_info(&info, config);
     match (wait, failure::among(answers.next().as_slice())) {
-        // An old server lacks the command, but then its version is already reported as a fault.
+        // An old server lacks the wait command, but then its version is already reported as a fault.
         (Some(wait), Some(Failure::Refused(why))) if findings.faults.is_empty() => {
             findings.refuses(wait, &why);
         }
@@ -187,7 +187,7 @@ async fn ask(dialer: &Dialer, server: &Server) -> Result<HealthReport, Failure> 
         _ => {}
     }
     if config.durability == Durability::WaitAof {
-        // The policy stays unknown if the user may not run `CONFIG GET`.
+        // The `appendfsync` policy stays unknown if the Redis user may not run `CONFIG GET`.
         let policy = answers.next().and_then(|answer| reply::pairs(answer).ok());
         let policy = policy.and_then(|policy| reply::text(policy.into_iter().next()?.1).ok());
         findings.sync(policy.as_deref());

@@ -1,4 +1,4 @@
-//! The names of all keys (docs/adr/0023-keys-in-redis.md).
+//! The names of all Redis keys (docs/adr/0023-keys-in-redis.md).
 //!
 //! An account's keys use its JID as hash tag, so they share a slot and one script can change them atomically. Lists
 //! that span many accounts are partitioned over slots of their own.
@@ -9,10 +9,10 @@ use rookery_stanza::BareJid;
 
 use crate::slot;
 
-/// Number of partitions of a host's lists.
+/// Number of partitions over which each host's lists (accounts, message logs, search index) are spread.
 pub(crate) const PARTITIONS: u8 = 16;
 
-/// The keys of one account, or of one partition of a host's lists.
+/// Builds the Redis keys that share one hash tag: those of an account, or of one partition of a host's lists.
 #[derive(Clone, Debug)]
 pub(crate) struct Keys {
     /// Common key prefix: `rookery:{romeo@example.net}:`.
@@ -35,12 +35,13 @@ impl Keys {
         Self::tagged(prefix, &format!("{}/{part}", slot::tag(host)))
     }
 
-    /// The keys of claims, which belong to no host.
+    /// The Redis keys of the cluster's claims and announcements, which belong to no host.
     pub(crate) fn of_claims(prefix: &str) -> Self {
         Self::tagged(prefix, "/claims")
     }
 
-    /// The keys of a batch mark, which belong to no account. The tag selects the slot.
+    /// The Redis keys for a batch mark (the write that ends each batch), which belong to no account. `tag` selects the
+    /// slot.
     pub(crate) fn of_mark(prefix: &str, tag: usize) -> Self {
         Self::tagged(prefix, &format!("/{tag}"))
     }
@@ -52,18 +53,18 @@ impl Keys {
         }
     }
 
-    /// The key of this name.
+    /// The full Redis key for `name` under this hash tag.
     pub(crate) fn key(&self, name: &str) -> String {
         [&*self.stem, name].concat()
     }
 
-    /// The key with this name for one record kind.
+    /// The full Redis key for `name` and one record kind, such as `data:vcard`.
     pub(crate) fn of_kind(&self, name: &str, kind: &str) -> String {
         format!("{}{name}:{kind}", self.stem)
     }
 }
 
-/// The list partition of a localpart.
+/// The partition of a host's lists that holds the account with this localpart.
 pub(crate) fn part(local: &str) -> u8 {
     let part = slot::of_tag(local) % u16::from(PARTITIONS);
     u8::try_from(part).unwrap_or_default()

@@ -1,7 +1,7 @@
-//! Write lane: a connection that sends queued writes to one server in a pipeline, with one wait for replication.
+//! Write connection (a *lane*): sends queued writes to one server in a pipeline, with one wait for replication.
 //!
-//! Each server has two lanes, so that it can execute one batch while the other waits. An account's writes use one
-//! lane at a time.
+//! Each server has two write connections, so that it can execute one batch while the other waits for replication. An
+//! account's writes use one connection at a time.
 //!
 //! A caller gets its reply only when the replicas have what this connection wrote (`confirming.rs`). If they do not,
 //! or the connection is lost, or a command times out, the batch is resent in the same order and before any later
@@ -28,10 +28,11 @@ use crate::route::Routes;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Extra waits for lagging replicas before reconnecting. The primary may have been replaced without knowing it.
+/// How often the wait for lagging replicas is repeated before reconnecting. A reconnect helps if the primary was
+/// replaced in a failover and has not noticed.
 const MAX_EXTRA_WAITS: usize = 2;
 
-/// Number of write lanes per server.
+/// Number of write connections per Redis server.
 pub(crate) const LANES: queue::LaneNumber = 2;
 
 /// Result of a request: one reply per command.
@@ -43,7 +44,7 @@ pub(crate) struct WriteJob {
     pub(crate) commands: Vec<Cmd>,
     /// Prefix of the written keys. Jobs with the same prefix are executed in order.
     pub(crate) stem: Arc<str>,
-    /// When retries stop.
+    /// The time after which the write is no longer retried.
     pub(crate) deadline: Instant,
     pub(crate) caller: oneshot::Sender<Replies>,
 }
@@ -58,30 +59,31 @@ pub(crate) struct WriteLane {
     pub(crate) reads: Arc<ReadConnection>,
     pub(crate) metrics: Metrics,
     pub(crate) connection: Option<MultiplexedConnection>,
-    /// Whether there was a connection before.
+    /// Whether this writer has connected before, so that the next connection counts as a reconnect.
     pub(crate) connected: bool,
     pub(crate) mark: BatchMark,
 }
 
-/// The key written after each batch. It is in a slot that this server owns, whatever the batch contains.
+/// The key that is written after each batch, so that `WAIT` has a write to wait for. The key is in a slot that this
+/// server owns, whatever the batch contains.
 #[derive(Debug, Default)]
 pub(crate) struct BatchMark {
-    /// `None` while the server owns no slot.
+    /// The mark's Redis key; `None` while the server owns no slot.
     key: Option<String>,
     /// Number of mark keys rejected because their slots moved.
     refused: usize,
 }
 
-/// Requests that are sent together.
+/// Write requests that are sent to Redis in one pipeline.
 #[derive(Default)]
 struct Batch {
     pipe: Pipeline,
     asked: Vec<SentRequest>,
 }
 
-/// A request that was sent.
+/// A write request that is part of a pipeline and awaits its replies.
 struct SentRequest {
-    /// Positions of its commands in the pipeline.
+    /// Positions of the request's commands in the pipeline.
     commands: Range<usize>,
     stem: Arc<str>,
     deadline: Instant,
@@ -137,7 +139,7 @@ impl WriteLane {
         }
     }
 
-    /// Sends everything once, and waits for the replicas.
+    /// Sends the pipeline once, and waits for the replicas to acknowledge it.
     async fn attempt(&mut self, pipe: &Pipeline) -> Replies {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
@@ -183,7 +185,7 @@ impl WriteLane {
             |failure| tracing::debug!(?failure, target = ?self.target, "cannot open the Redis write connection"),
         )?;
         self.connected = true;
-        // After a failover this is another server, and reads must go there to see the writes.
+        // After a failover this connection goes to a new primary. Reconnect reads too, so that they see the writes.
         self.reads.renew();
         Ok(connection)
     }
@@ -192,13 +194,13 @@ impl WriteLane {
         self.mark.key = self.routes.mark_at(&self.target, self.mark.refused);
     }
 
-    /// Appends the mark and the wait for replication to a batch.
+    /// Appends the mark (a write that always changes data) and the wait for replication to a batch.
     fn finish(&self, mut batch: Batch) -> Batch {
         let Some(first) = batch.asked.first() else {
             return batch;
         };
         let mark = self.mark.key.clone().unwrap_or_else(|| {
-            // A server that owns no slot yet must still accept the mark.
+            // A server that owns no slot yet accepts the mark only after `ASKING`.
             batch.pipe.cmd("ASKING");
             format!("{}mark", first.stem)
         });
@@ -221,7 +223,8 @@ impl WriteLane {
         for asked in batch.asked {
             let answers: Vec<Value> = values.by_ref().take(asked.commands.len()).collect();
             let own = failure::among(&answers);
-            // In a cluster this lasts as long as the slot migrates. Do not hold up the other requests.
+            // In Redis Cluster a temporary error lasts as long as the slot migrates. Return it to the caller, so that
+            // it does not hold up the other requests.
             let is_stuck = self.dialer.is_cluster() && matches!(own, Some(Failure::Later(_)));
             match own.or_else(|| confirmed.clone().err()) {
                 None => asked.say(Ok(answers)),
@@ -234,7 +237,7 @@ impl WriteLane {
         left
     }
 
-    /// Checks the replies to the mark and the wait: do enough replicas have the batch?
+    /// Checks from the replies to the mark write and the wait command that enough replicas have the batch.
     fn look(&mut self, end: &[Value]) -> Result<(), Failure> {
         match failure::among(end) {
             None => {}
@@ -283,7 +286,7 @@ impl Batch {
         batch
     }
 
-    /// Takes over a request that has to be sent again.
+    /// Adds a request from the pipeline `sent` to this batch, so that it is resent.
     fn keep(&mut self, mut asked: SentRequest, sent: &Pipeline) {
         let begin = self.pipe.len();
         let own = sent.cmd_iter().skip(asked.commands.start);

@@ -1,4 +1,4 @@
-//! The metrics of the store.
+//! The metrics of the Redis store.
 
 use std::time::Duration;
 
@@ -6,14 +6,14 @@ use rookery_storage::metrics::Gauges;
 use rookery_telemetry::{Counter, Family, Histogram, Registry, label};
 
 label! {
-    /// The label of this adapter in the store's metrics.
+    /// The `backend` label of the Redis store's metrics.
     pub enum Backend("backend") {
-        /// Its only value.
+        /// The Redis store.
         Redis = "redis",
     }
 }
 
-/// Handles to the metrics.
+/// Handles to the Redis store's metrics.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) gauges: Gauges<Backend>,
@@ -45,7 +45,7 @@ impl Metrics {
         }
     }
 
-    /// Counts appended rows.
+    /// Counts messages appended to message logs.
     pub(crate) fn appended(&self, rows: u64) {
         self.rows.add(rows);
     }

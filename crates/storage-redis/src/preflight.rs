@@ -6,15 +6,15 @@ use rookery_storage::StoreError;
 
 use crate::config::{Config, Durability, Mode};
 
-/// The oldest version that has all commands.
+/// The oldest Redis version that has all commands that the store needs.
 const MIN_VERSION: (u32, u32) = (6, 2);
-/// The oldest version that has `WAITAOF`.
+/// The oldest Redis version that has `WAITAOF`.
 const MIN_WAITAOF_VERSION: (u32, u32) = (7, 2);
 
-/// Result of checking a server.
+/// Result of checking a Redis server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HealthReport {
-    /// Why it cannot be used.
+    /// The reasons why the server cannot be used.
     pub(crate) faults: Vec<String>,
     /// Warnings for the operator.
     pub(crate) warnings: Vec<String>,
@@ -22,7 +22,7 @@ pub(crate) struct HealthReport {
     pub(crate) bytes: u64,
 }
 
-/// Memory usage at which a warning is logged.
+/// Percentage of Redis's `maxmemory` at which a warning is logged.
 const FULL_PERCENT: u64 = 85;
 
 /// The server's role (`master` or `slave`), if it reports one.

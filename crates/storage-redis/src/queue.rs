@@ -1,7 +1,7 @@
 //! Write queue that is fair between accounts.
 //!
 //! Each account's writes stay in order, and accounts are served round-robin, so a busy account delays only itself.
-//! While one lane has requests of an account, no other lane gets any.
+//! While one write connection is sending requests of an account, the other connections get none of that account's.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -18,9 +18,9 @@ const BACKPRESSURE_FACTOR: usize = 16;
 /// What to do with a write when the queue is at its limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhenFull {
-    /// Queue it anyway, up to a higher limit.
+    /// Queue the write anyway, up to a higher limit.
     Wait,
-    /// Reject it.
+    /// Reject the write.
     Refuse,
 }
 
@@ -33,10 +33,10 @@ pub(crate) enum PushError {
     Closed,
 }
 
-/// Index of a lane.
+/// Index of one of a Redis server's write connections.
 pub(crate) type LaneNumber = usize;
 
-/// The queue in front of the lanes of a server.
+/// The write queue of one Redis server, from which its write connections take requests.
 #[derive(Debug)]
 pub(crate) struct Queue {
     most: usize,
@@ -54,13 +54,13 @@ struct QueueState {
     closed: bool,
 }
 
-/// The requests of an account.
+/// The queued write requests of one account.
 #[derive(Debug, Default)]
 struct AccountQueue {
     jobs: VecDeque<WriteJob>,
-    /// Whether the account is in `turns`.
+    /// Whether the account is scheduled in the round-robin list `turns`.
     queues: bool,
-    /// The lane that is sending requests of this account.
+    /// The write connection that is sending requests of this account.
     lane: Option<LaneNumber>,
 }
 
@@ -76,7 +76,7 @@ impl Queue {
         }
     }
 
-    /// Puts a request behind those of its account.
+    /// Queues a write request behind the other requests of its account.
     pub(crate) fn push(&self, job: WriteJob, crowded: WhenFull) -> Result<(), PushError> {
         let most = match crowded {
             WhenFull::Wait => self.most.saturating_mul(BACKPRESSURE_FACTOR),
@@ -96,7 +96,8 @@ impl Queue {
         Ok(())
     }
 
-    /// Waits for requests available to this lane and takes up to `most`. Returns none once closed and drained.
+    /// Waits for requests that this write connection may send, and takes up to `most`. Returns none once the queue is
+    /// closed and drained.
     pub(crate) async fn take(&self, lane: LaneNumber, most: usize) -> Vec<WriteJob> {
         loop {
             let (jobs, is_closed, more) = {
@@ -106,7 +107,7 @@ impl Queue {
                 (jobs, waiting.closed, !waiting.turns.is_empty())
             };
             if more || is_closed {
-                // Wake another lane too.
+                // Wake another write connection too.
                 self.ready.notify_one();
             }
             if !jobs.is_empty() || is_closed {
@@ -118,7 +119,7 @@ impl Queue {
         }
     }
 
-    /// Releases these accounts after a lane has finished their requests.
+    /// Releases these accounts after a write connection has finished their requests.
     pub(crate) fn done(&self, accounts: &[Arc<str>]) {
         let mut waiting = self.waiting.lock();
         for account in accounts {
@@ -150,7 +151,7 @@ impl QueueState {
         }
     }
 
-    /// The next request that this lane may have.
+    /// Takes the next request that this write connection may send.
     fn pop(&mut self, lane: LaneNumber) -> Option<WriteJob> {
         loop {
             let account = self.turns.pop_front()?;
@@ -158,7 +159,7 @@ impl QueueState {
                 continue;
             };
             row.queues = false;
-            // The account rejoins `turns` when the other lane releases it.
+            // The account rejoins `turns` when the other write connection releases it.
             if row.lane.is_some_and(|other| other != lane) {
                 continue;
             }

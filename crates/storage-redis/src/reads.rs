@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use crate::dial::{Dialer, Target};
 use crate::failure::Failure;
 
-/// How long a connect failure is returned without a new attempt.
+/// After a failed connect, reads get the same error for this long before a new attempt is made.
 const RECONNECT_DELAY: Duration = Duration::from_millis(200);
 
 /// A read connection that is opened on first use.

@@ -42,7 +42,7 @@ pub(crate) fn text(value: Value) -> Result<String, StoreError> {
         .map_err(|_| StoreError::Corrupt("a Redis reply is not valid UTF-8".to_owned()))
 }
 
-/// A number that was stored as text; 0 if there is none.
+/// Parses a number that was stored as text; 0 if the reply is nil.
 pub(crate) fn stored(value: Value) -> Result<u64, StoreError> {
     match maybe_bytes(value)? {
         None => Ok(0),
@@ -63,7 +63,7 @@ pub(crate) fn list(value: Value) -> Result<Vec<Value>, StoreError> {
     }
 }
 
-/// A list of pairs, as HGETALL and its like give it.
+/// Parses a flat array of pairs, such as the reply to `HGETALL`.
 pub(crate) fn pairs(value: Value) -> Result<Vec<(Value, Value)>, StoreError> {
     let mut values = list(value)?.into_iter();
     let mut pairs = Vec::with_capacity(values.len() / 2);
@@ -73,14 +73,14 @@ pub(crate) fn pairs(value: Value) -> Result<Vec<(Value, Value)>, StoreError> {
     Ok(pairs)
 }
 
-/// The answers of a request that has this many commands.
+/// Checks that there are exactly `N` replies, and returns them as an array.
 pub(crate) fn exactly<const N: usize>(values: Vec<Value>) -> Result<[Value; N], StoreError> {
     let count = values.len();
     let odd = |_| StoreError::Corrupt(format!("Redis sent {count} replies instead of {N}"));
     values.try_into().map_err(odd)
 }
 
-/// The one answer of a request that has one command.
+/// Returns the only reply to a request with one command.
 pub(crate) fn one(values: Vec<Value>) -> Result<Value, StoreError> {
     let [value] = exactly(values)?;
     Ok(value)

@@ -25,10 +25,11 @@ use crate::slot::SLOTS;
 /// Minimum interval between refreshes of the slot map.
 const SLOT_MAP_TTL: Duration = Duration::from_millis(200);
 
-/// Number of hash tags tried to find a mark key on a server. Enough for a server with a single slot.
+/// Number of hash tags that are tried to find a key for the batch mark in a given server's slots. Enough even for a
+/// server with a single slot.
 const MAX_MARK_TAGS: usize = 200_000;
 
-/// The known servers and the slot map.
+/// Routes each hash slot to its Redis server: holds the known servers and the slot map.
 #[derive(Debug)]
 pub(crate) struct Routes {
     dialer: Arc<Dialer>,
@@ -50,7 +51,7 @@ struct RoutingTable {
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) target: Target,
-    /// Feeds the write lanes.
+    /// The queue from which the server's write connections take requests.
     pub(crate) queue: Arc<Queue>,
     /// The shared read connection.
     pub(crate) reads: Arc<ReadConnection>,
@@ -70,7 +71,7 @@ impl Routes {
         })
     }
 
-    /// The server that has a slot.
+    /// Returns the connections to the server that owns a hash slot.
     pub(crate) async fn of(self: &Arc<Self>, slot: u16) -> Result<Arc<Server>, Failure> {
         match self.dialer.config().mode {
             Mode::Standalone => self.server(None, || {
@@ -91,7 +92,7 @@ impl Routes {
         }
     }
 
-    /// The server at an address.
+    /// Returns the connections to the server at an address, and sets them up on first use.
     pub(crate) fn at(self: &Arc<Self>, address: Address) -> Result<Arc<Server>, Failure> {
         self.server(Some(address.clone()), || Target::At(address))
     }
@@ -213,7 +214,7 @@ impl Routes {
         Ok(())
     }
 
-    /// Whether a server has lost its slots to another.
+    /// Whether a Redis Cluster server no longer owns any slot, for example after a failover.
     pub(crate) async fn has_lost(&self, target: &Target) -> bool {
         let Target::At(address) = target else {
             return false;
@@ -225,7 +226,8 @@ impl Routes {
         !table.ranges.iter().any(|(_, _, other)| other == address)
     }
 
-    /// The `nth` mark key in a slot that this server owns; `None` if it owns no slot.
+    /// The `nth` candidate key for the batch mark that lies in a slot of this server; `None` if the server owns no
+    /// slot.
     pub(crate) fn mark_at(&self, target: &Target, nth: usize) -> Option<String> {
         let own: Vec<(u16, u16)> = match target {
             Target::At(address) if self.dialer.is_cluster() => {
@@ -244,7 +246,7 @@ impl Routes {
         mark.map(|keys| keys.key("mark"))
     }
 
-    /// Rejects further work. The lanes exit when their queues are drained.
+    /// Rejects further work. The write connections close when their queues are drained.
     pub(crate) fn close(&self) {
         *self.closed.lock() = true;
         for server in std::mem::take(&mut self.table.write().servers).into_values() {

@@ -14,7 +14,7 @@ pub(crate) struct Script {
     digest: String,
 }
 
-/// All scripts.
+/// All Lua scripts of the Redis store.
 #[derive(Debug)]
 pub(crate) struct Scripts {
     pub(crate) mark: Script,
@@ -45,9 +45,9 @@ impl Script {
         Self { source, digest }
     }
 
-    /// A call with these keys; its arguments follow.
+    /// Builds the `EVALSHA` command with these keys. The caller appends the script's arguments.
     pub(crate) fn call<K: ToRedisArgs>(&self, keys: &[K]) -> Cmd {
-        // Room for a row of usual size, which is written by most calls.
+        // Reserve room for a message of usual size, because most calls append one.
         let mut cmd = Cmd::with_capacity(16, 1024);
         cmd.arg("EVALSHA").arg(&self.digest).arg(keys.len());
         for key in keys {

@@ -1,9 +1,9 @@
 //! Which slot of a cluster a key is in: CRC16 of its hash tag, modulo 16384 (Redis Cluster Specification, "Hash tags").
 
-/// How many slots there are.
+/// Number of hash slots in a Redis Cluster.
 pub(crate) const SLOTS: u16 = 16384;
 
-/// The slot of all keys with this tag.
+/// The hash slot of all keys with this hash tag.
 pub(crate) fn of_tag(tag: &str) -> u16 {
     crc16(tag.as_bytes()) % SLOTS
 }

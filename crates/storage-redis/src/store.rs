@@ -17,7 +17,7 @@ use crate::route::Routes;
 use crate::scripts::Scripts;
 use crate::wire::Dispatcher;
 
-/// Task limit: the write lanes of every server, plus the health check.
+/// Maximum background tasks: the write connections of every server, plus the health check.
 const MAX_TASKS: usize = 1024;
 
 /// Implements all storage traits and the message log on Redis.
@@ -66,7 +66,7 @@ impl RedisStore {
     /// Checks that the servers are reachable and correctly configured, for the readiness probe.
     ///
     /// # Errors
-    /// The fault and its remedy.
+    /// A server is unreachable or misconfigured. The error names the fault and its remedy.
     pub fn health(&self) -> Result<(), StoreError> {
         self.health.check()
     }

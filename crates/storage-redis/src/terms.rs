@@ -1,4 +1,5 @@
-//! Search index for records. The account's keys hold the authoritative terms; per-host lists point to the records.
+//! Search index for records. The account's keys hold the authoritative search terms; per-host lists point to the
+//! records.
 //!
 //! A list may be on another server than the account, so the two cannot change atomically. An entry is therefore added
 //! before its record and removed after it. Entries can be stale, and readers verify them. A second list holds all
@@ -17,14 +18,14 @@ use crate::queue::WhenFull;
 use crate::reply;
 use crate::wire::Dispatcher;
 
-/// Maximum entries scanned per partition for one term.
+/// Maximum index entries scanned per partition for one search term.
 const MAX_SCANNED_ENTRIES: usize = 10_000;
-/// Separates the fields of an entry. XML cannot contain it.
+/// Separates the fields of a search index entry. XML cannot contain this character.
 const SEPARATOR: char = '\0';
 /// Upper bound for prefix ranges: this byte never occurs in UTF-8.
 const UPPER_BOUND: &[u8] = b"\xff";
 
-/// The terms of a record, as they are stored.
+/// Stored form of a record's search terms.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Terms {
     #[prost(message, repeated, tag = "1")]
@@ -39,7 +40,7 @@ struct TermMessage {
     text: String,
 }
 
-/// An index entry that points to a record.
+/// An entry of the search index, which points from one search term to a record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TermEntry {
     kind: String,
@@ -71,7 +72,7 @@ impl Terms {
         })
     }
 
-    /// Whether the record has, for each of `wanted`, a term that begins with it.
+    /// Whether the record matches all of `wanted`: each must be a prefix of one of its search terms in the same field.
     pub(crate) fn have(&self, wanted: &[Term]) -> bool {
         let has = |wanted: &Term| {
             let mut terms = self.terms.iter();
@@ -80,7 +81,7 @@ impl Terms {
         !self.terms.is_empty() && wanted.iter().all(has)
     }
 
-    /// The entries that lead to the record of this kind and name.
+    /// The search index entries for the record of this kind and name, one per search term.
     pub(crate) fn entries(&self, kind: &str, name: &str) -> impl Iterator<Item = TermEntry> {
         self.terms.iter().map(move |term| TermEntry {
             kind: kind.to_owned(),
@@ -94,7 +95,7 @@ impl Terms {
 // === impl TermEntry ===
 
 impl TermEntry {
-    /// Encodes the entry for the index of its kind.
+    /// Encodes the entry for the per-kind search list, which is sorted by field and text.
     fn by_text(&self, local: &str) -> String {
         let Self {
             field, text, name, ..
@@ -102,7 +103,7 @@ impl TermEntry {
         format!("{field}{SEPARATOR}{text}{SEPARATOR}{local}{SEPARATOR}{name}")
     }
 
-    /// Encodes the entry for the list by account.
+    /// Encodes the entry for the list that is sorted by account, from which an account's entries are cleaned up.
     fn by_account(&self, local: &str) -> String {
         let Self {
             kind,
@@ -124,7 +125,7 @@ impl TermEntry {
     }
 }
 
-/// Puts entries into the lists of the account's host.
+/// Adds entries to the search index of the account's host.
 pub(crate) async fn enter(
     wire: &Dispatcher,
     account: &BareJid,
@@ -149,30 +150,31 @@ pub(crate) async fn settle(
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
-    // A record may have got these terms meanwhile.
+    // A concurrent update may have given a record these search terms again, so restore their entries.
     let true_ones = of_records(wire, account, &kinds).await?;
     enter(wire, account, &(&true_ones & &stale)).await
 }
 
-/// Does what [`settle`] does for these entries alone, so that the cost does not depend on the account's other records.
+/// Like [`settle`], but reconciles only these entries, so that the cost does not depend on the account's other
+/// records.
 pub(crate) async fn settle_entries(
     wire: &Dispatcher,
     account: &BareJid,
     entries: &BTreeSet<TermEntry>,
 ) -> Result<(), StoreError> {
     let current = current_among(wire, account, entries).await?;
-    // A concurrent update may have removed them before this one wrote its records.
+    // Add the valid entries again: a concurrent update may have removed them before this update wrote its records.
     enter(wire, account, &current).await?;
     let stale = entries - &current;
     if stale.is_empty() {
         return Ok(());
     }
     change(wire, account, &stale, "ZREM").await?;
-    // A record may have got these terms meanwhile.
+    // A concurrent update may have given a record these search terms again, so restore their entries.
     enter(wire, account, &current_among(wire, account, &stale).await?).await
 }
 
-/// Filters `entries` down to the ones that point to a record.
+/// Returns those of `entries` that are valid: their record exists and has that search term.
 async fn current_among(
     wire: &Dispatcher,
     account: &BareJid,
@@ -216,7 +218,7 @@ async fn change(
     for entry in entries {
         let by_account = command(part.key("entries"), entry.by_account(local));
         let by_text = command(part.of_kind("found", &entry.kind), entry.by_text(local));
-        // Keep the entry in the list by account for as long as it is in the index.
+        // Order the two commands so that the list by account contains an entry for as long as the search list does.
         if how == "ZADD" {
             commands.extend([by_account, by_text]);
         } else {
@@ -271,7 +273,7 @@ async fn of_records(
     Ok(entries)
 }
 
-/// Localparts and names of the records of a kind that may have all terms, in their order.
+/// Finds the candidates for a search: the sorted (localpart, record name) pairs that may match all search terms.
 pub(crate) async fn find(
     wire: &Dispatcher,
     host: &str,
@@ -293,7 +295,8 @@ async fn find_in(
     part: u8,
 ) -> Result<Vec<(String, String)>, StoreError> {
     let keys = wire.part(host, part);
-    // The longest term has the fewest candidates. The other terms are checked against the record.
+    // Look up only the longest search term, which has the fewest candidates. The others are checked against the
+    // record.
     let longest = terms.iter().max_by_key(|term| term.text.len());
     let mut command = cmd("ZRANGEBYLEX");
     command.arg(keys.of_kind("found", kind));

@@ -28,7 +28,7 @@ pub(crate) async fn certificates(tls: &Tls) -> Result<TlsCertificates, OpenError
     })
 }
 
-/// Reads a PEM file, tolerating the ways in which editors save it.
+/// Reads a PEM file, and tolerates the formatting changes that text editors make.
 async fn pem(key: &'static str, path: &Path, wanted: PemKind) -> Result<Vec<u8>, OpenError> {
     let bytes = file(key, path).await?;
     let pem = clean_pem(path, &bytes, wanted).map_err(|_| OpenError::File {
@@ -46,7 +46,7 @@ fn must_have(wanted: PemKind) -> &'static str {
     }
 }
 
-/// Creates the library's client for a TLS server.
+/// Creates the `redis` crate's client for a TLS server.
 pub(crate) fn client(
     to: ConnectionInfo,
     certificates: TlsCertificates,
@@ -55,7 +55,8 @@ pub(crate) fn client(
     Client::build_with_tls(to, certificates).map_err(|error| unusable(tls, &error))
 }
 
-/// Names the unusable file. Omits the library's message, which may quote part of the private key.
+/// Builds the error that names the unusable TLS file. Omits the `redis` crate's message, which may quote part of the
+/// private key.
 fn unusable(tls: &Tls, error: &RedisError) -> OpenError {
     let said = error.to_string();
     let (key, path, wanted) = if said.contains("private key") {

@@ -55,12 +55,12 @@ impl Dispatcher {
         }
     }
 
-    /// The keys of an account.
+    /// The Redis keys of an account.
     pub(crate) fn keys(&self, account: &rookery_stanza::BareJid) -> Keys {
         Keys::of(&self.dialer.config().prefix, account)
     }
 
-    /// The keys of a part of a host's lists.
+    /// The Redis keys of one partition of a host's lists.
     pub(crate) fn part(&self, host: &str, part: u8) -> Keys {
         Keys::of_part(&self.dialer.config().prefix, host, part)
     }

@@ -19,7 +19,7 @@ use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// Makes the caller the home of an account.
+    /// Opens an account's message log for the home with this epoch, which locks out earlier homes.
     pub(super) async fn open_log(
         &self,
         account: &BareJid,
@@ -52,7 +52,7 @@ impl RedisStore {
         Ok(Opened::Home(Tail { last, owed }))
     }
 
-    /// Reads the last row id and the number of owed rows.
+    /// Reads an account's last message id and its number of undelivered messages.
     pub(super) async fn log_tail(&self, account: &BareJid) -> Result<Tail, StoreError> {
         let keys = self.wire.keys(account);
         let (mut end, mut owed) = (redis::cmd("HGET"), redis::cmd("ZCARD"));
@@ -65,7 +65,7 @@ impl RedisStore {
         })
     }
 
-    /// Appends rows: those of one account as one request, in order.
+    /// Appends messages. Those of one account are sent as one request, in order.
     pub(super) async fn append_all(&self, rows: &[NewRow]) -> Result<Vec<Appended>, StoreError> {
         let mut by_account: BTreeMap<&BareJid, Vec<(usize, &NewRow)>> = BTreeMap::new();
         for (place, row) in rows.iter().enumerate() {
@@ -87,7 +87,8 @@ impl RedisStore {
         Ok(results.into_iter().map(|(_, result)| result).collect())
     }
 
-    /// Appends rows to one log. Each result carries the index of its row.
+    /// Appends messages to one account's message log. Each result carries its message's position in the original
+    /// batch.
     async fn append_to(
         &self,
         account: &BareJid,
@@ -111,8 +112,8 @@ impl RedisStore {
         Ok(results)
     }
 
-    /// Adds a log to its host's list. An append is acknowledged only after this, so that no log with rows is
-    /// unlisted.
+    /// Adds an account to its host's list of message logs. An append is acknowledged only after this, so that every
+    /// log with messages is listed.
     async fn list_log(&self, account: &BareJid, keys: &Keys) -> Result<(), StoreError> {
         directory::enter(&self.wire, HostList::Logs, account).await?;
         let mut command = redis::cmd("HSET");
@@ -185,7 +186,7 @@ impl AppendReply {
     }
 }
 
-/// The last id, if there is one.
+/// Parses the last message id from a reply; `None` if the reply is nil.
 fn last(id: Value) -> Result<Option<RowId>, StoreError> {
     let id = reply::maybe_bytes(id)?.map(|id| place::id(&String::from_utf8_lossy(&id)));
     id.transpose()

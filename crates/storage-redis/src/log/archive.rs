@@ -16,14 +16,15 @@ use crate::store::RedisStore;
 /// Number of index entries read per request.
 pub(super) const INDEX_PAGE_SIZE: usize = 512;
 
-/// Inclusive range of row orders (the sortable half of a row id).
+/// Inclusive range of message id orders. An order is the sortable half of an id, derived from the time of the append.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OrderRange {
     pub(super) from: u64,
     pub(super) to: u64,
 }
 
-/// A row of the archive, which may be owed and may have another payload.
+/// An archived message as read from the Redis stream. Its delivery state and any replacement payload are in other
+/// keys.
 #[derive(Debug)]
 pub(super) struct ArchivedRow {
     pub(super) order: u64,
@@ -54,7 +55,7 @@ impl ArchivedRow {
 // === impl OrderRange ===
 
 impl OrderRange {
-    /// The range of all matching rows, assuming that each id has its message's receive time.
+    /// The id range of all messages that match `filter`, assuming that each id contains its message's receive time.
     pub(super) fn of(filter: &Filter) -> Self {
         Self::with_lead(filter, 0)
     }
@@ -71,7 +72,7 @@ impl OrderRange {
         }
     }
 
-    /// The part of the range that remains after `order`, when reading from `end`.
+    /// The part of the range that is still unread after the message with sort key `order`, when reading from `end`.
     pub(super) fn beyond(self, order: u64, end: End) -> Self {
         match end {
             End::Oldest => Self {
@@ -92,7 +93,7 @@ impl OrderRange {
         self.from > self.to
     }
 
-    /// Builds the command that reads the single row at one end of the range.
+    /// Builds the command that reads only the oldest or the newest message in the range.
     fn end_of_stream(self, keys: &Keys, end: End) -> Cmd {
         let (command, from, to) = self.of_stream(end);
         let mut command = cmd(command);
@@ -101,7 +102,7 @@ impl OrderRange {
         command
     }
 
-    /// The command that reads a stream from one end, and where it begins and ends.
+    /// The name of the command that reads this range of a stream from `end`, with its start and stop stream ids.
     fn of_stream(self, end: End) -> (&'static str, String, String) {
         let (from, to) = (place::in_stream(self.from), place::in_stream(self.to));
         match end {
@@ -110,7 +111,7 @@ impl OrderRange {
         }
     }
 
-    /// The index bounds of a correspondent's entries in this range.
+    /// The `ZRANGEBYLEX` bounds that select this range in the correspondent index, for the correspondent `with`.
     pub(super) fn of_index(self, with: &BareJid) -> (String, String) {
         let digest = place::of_correspondent(with);
         // `g` sorts after every hex digit.
@@ -122,7 +123,7 @@ impl OrderRange {
 }
 
 impl RedisStore {
-    /// The first rows of a query, beginning at the end that it asks for.
+    /// Reads the first archived messages that match a query, starting at the oldest or newest as it specifies.
     pub(super) async fn scan_archive(
         &self,
         account: &BareJid,
@@ -157,7 +158,8 @@ impl RedisStore {
         Ok(Batch { rows, is_last })
     }
 
-    /// Reads rows of a range from one end, optionally by correspondent. Also returns whether the result is complete.
+    /// Reads the archived messages in an id range, starting at `end` and optionally only those exchanged with `with`.
+    /// Also returns whether the result is complete.
     pub(super) async fn between(
         &self,
         keys: &Keys,
@@ -174,7 +176,8 @@ impl RedisStore {
         Ok((found, more == 0))
     }
 
-    /// Reads the rows with a correspondent from one end. Also returns whether the result is complete.
+    /// Reads the messages exchanged with `with` through the correspondent index, starting at `end`. Also returns
+    /// whether the result is complete.
     async fn by_index(
         &self,
         keys: &Keys,
@@ -192,7 +195,7 @@ impl RedisStore {
         let complete = orders.len() <= limit;
         orders.truncate(limit);
         let (mut found, left) = self.at(keys, &orders, PAGE_BYTES).await?;
-        // The digests of two correspondents may collide.
+        // Filter by JID again, because the digests of two correspondents may collide.
         let filter = Filter {
             with: Some(with.clone()),
             ..Filter::default()
@@ -201,7 +204,7 @@ impl RedisStore {
         Ok((found, complete && left == 0))
     }
 
-    /// Builds the call that reads a range from one end, up to `limit` rows and the page size in bytes.
+    /// Builds the script call that reads an id range from `end`, up to `limit` messages and the page size in bytes.
     pub(super) fn reading(&self, keys: &Keys, range: OrderRange, end: End, limit: usize) -> Cmd {
         let (name, from, to) = range.of_stream(end);
         let mut command = self.wire.scripts.range.call(&[keys.key("rows")]);
@@ -210,7 +213,8 @@ impl RedisStore {
         command
     }
 
-    /// Reads the rows with these orders, up to `bytes`. Also returns the number of orders not read.
+    /// Reads the archived messages whose ids have these sort keys, up to `bytes`. Also returns how many were left
+    /// unread.
     async fn at(
         &self,
         keys: &Keys,
@@ -270,8 +274,10 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Brings the index up to date, then queries it. Indexing does not wait for replicas: if the entries are lost, so
-    /// is the record that they were indexed.
+    /// Brings the correspondent index up to date, then queries it.
+    ///
+    /// Indexing does not wait for replicas: a failover that loses index entries also loses the indexing position, so
+    /// those messages are indexed again.
     pub(super) async fn ask_index(&self, keys: &Keys, question: Cmd) -> Result<Value, StoreError> {
         let names = ["home", "rows", "index"].map(|name| keys.key(name));
         let entering = self.wire.scripts.index.call(&names);
@@ -285,7 +291,7 @@ impl RedisStore {
         }
     }
 
-    /// Reads the rows with these ids, in order, up to `bytes`.
+    /// Reads the archived messages with these ids, in the given order, up to `bytes`.
     pub(super) async fn archive_rows(
         &self,
         account: &BareJid,
@@ -296,7 +302,8 @@ impl RedisStore {
         let orders: Vec<u64> = ids.iter().map(|id| id.order()).collect();
         let (found, left) = self.at(&keys, &orders, bytes).await?;
         let rows = self.rows_of(&keys, found).await?;
-        // Compare the whole id, so that guessing the order is not enough.
+        // Compare the whole id, including its random half, so that a client cannot fetch a message by guessing its
+        // time.
         let row = |id: &RowId| rows.iter().find(|row| row.id == *id).cloned();
         Ok(ids
             .iter()
@@ -305,7 +312,7 @@ impl RedisStore {
             .collect())
     }
 
-    /// Which of these rows are in the archive.
+    /// For each id, whether that message is in the archive.
     pub(super) async fn are_archived(
         &self,
         keys: &Keys,
@@ -329,7 +336,7 @@ impl RedisStore {
         are_archived.collect()
     }
 
-    /// Completes stored rows with their owed state and replacement payload.
+    /// Completes archived messages with their delivery state and replacement payload, which are in other keys.
     async fn rows_of(&self, keys: &Keys, found: Vec<ArchivedRow>) -> Result<Vec<Row>, StoreError> {
         if found.is_empty() {
             return Ok(Vec::new());
@@ -355,7 +362,7 @@ impl RedisStore {
         rows.collect()
     }
 
-    /// Finds rows by the id that their sender gave them, newest first.
+    /// Finds archived messages by the `id` attribute that their sender gave them, newest first.
     pub(super) async fn archive_by_origin(
         &self,
         account: &BareJid,
@@ -389,7 +396,7 @@ impl RedisStore {
         self.rows_of(&keys, found).await
     }
 
-    /// The first and the last row.
+    /// The ids of the oldest and the newest archived message.
     pub(super) async fn archive_span(&self, account: &BareJid) -> Result<Option<Span>, StoreError> {
         let (keys, everything) = (self.wire.keys(account), OrderRange::of(&Filter::default()));
         let ends = [End::Oldest, End::Newest].map(|end| everything.end_of_stream(&keys, end));
@@ -401,7 +408,7 @@ impl RedisStore {
     }
 }
 
-/// Parses a script's reply: the rows, and a lower bound on the number that remain.
+/// Parses a script's reply: the archived messages, and a lower bound on the number that remain.
 pub(super) fn some_of(answer: Value) -> Result<(Vec<ArchivedRow>, usize), StoreError> {
     let [rows, more] = reply::exactly(reply::list(answer)?)?;
     let more = usize::try_from(reply::int(&more)?).unwrap_or(usize::MAX);

@@ -17,7 +17,7 @@ use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// Maximum rows per read.
+/// Maximum messages per read.
 const ROWS_PER_READ: usize = 512;
 
 #[async_trait]
@@ -41,7 +41,8 @@ impl ExportLogs for RedisStore {
         let (archived, more) = some_of(answer)?;
         let archived_to = archived.last().filter(|_| more > 0).map(ArchivedRow::id);
         let mut rows = self.copies(&keys, archived).await?;
-        // Read owed rows second, so that a row that leaves the archive in between is not missed.
+        // Read undelivered messages after archived ones, so that a message that leaves the archive in between is not
+        // missed.
         let owed = self.read_owed(account, after, ROWS_PER_READ).await?;
         let bytes: usize = owed.iter().map(|row| row.payload.len()).sum();
         let is_part = owed.len() >= ROWS_PER_READ || bytes >= PAGE_BYTES;
@@ -110,7 +111,7 @@ impl ImportLogs for RedisStore {
             };
             command.arg(u8::from(is_owed)).arg(stored.to_record());
         }
-        // List the log first, so that no log with rows is unlisted.
+        // Add the account to its host's list first, so that every message log with messages is listed.
         directory::enter(&self.wire, HostList::Logs, account).await?;
         let put = self.wire.write(&keys, vec![command], WhenFull::Wait);
         put.await.map(drop)
@@ -118,7 +119,7 @@ impl ImportLogs for RedisStore {
 }
 
 impl RedisStore {
-    /// Converts archived rows to backup rows, with owed state and replacement payload.
+    /// Converts archived messages to their backup form, with their delivery state and replacement payload.
     async fn copies(
         &self,
         keys: &Keys,

@@ -1,4 +1,4 @@
-//! Counting of archive rows that match a filter.
+//! Counting of archived messages that match a filter.
 
 use redis::cmd;
 use rookery_stanza::BareJid;
@@ -12,7 +12,7 @@ use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// How many rows match, up to a limit.
+    /// Counts the archived messages that match `filter`, up to `limit`.
     pub(super) async fn archive_count(
         &self,
         account: &BareJid,
@@ -25,7 +25,7 @@ impl RedisStore {
         if ahead == 0 {
             return self.count_in(&keys, filter, range, limit).await;
         }
-        // Rows in this id range certainly match the time filter. Those at the edges must be checked one by one.
+        // Messages in this id range certainly match the time filter. Those at the edges must be checked one by one.
         let start = filter.start.map(|start| start.saturating_add(ahead));
         let sure = OrderRange::of(&Filter {
             start,
@@ -46,7 +46,7 @@ impl RedisStore {
         Ok(count)
     }
 
-    /// Counts the rows in a range, optionally by correspondent, up to a limit.
+    /// Counts the archived messages in an id range, optionally by correspondent, up to `limit`.
     async fn count_in(
         &self,
         keys: &Keys,
@@ -86,7 +86,7 @@ impl RedisStore {
         Ok(usize::try_from(count).unwrap_or(usize::MAX).min(limit))
     }
 
-    /// Counts the rows in a time range by scanning: a stream has no count for ranges.
+    /// Counts the archived messages in an id range by scanning them: Redis cannot count a range of a stream.
     async fn count_between(
         &self,
         keys: &Keys,

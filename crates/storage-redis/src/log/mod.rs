@@ -1,7 +1,7 @@
-//! Message log: one Redis stream per account for the archive, plus a set of owed (undelivered) rows.
+//! Message log: one Redis stream per account for the archive, plus a set of the undelivered (*owed*) messages.
 //!
-//! * `record.rs`: stored form of a row. `place.rs`: stream ids and index entries.
-//! * `append.rs`: appends. `owed.rs`: reads and confirms owed rows. `retention.rs`: removes rows.
+//! * `record.rs`: stored form of a message. `place.rs`: stream ids and index entries.
+//! * `append.rs`: appends. `owed.rs`: reads and confirms undelivered messages. `retention.rs`: removes messages.
 //! * `archive.rs`, `times.rs`, `counting.rs`: archive queries, by time, and counts.
 
 mod append;

@@ -1,4 +1,4 @@
-//! Reading and confirming owed rows: messages that no client has confirmed.
+//! Reading and confirming stored messages that no client has confirmed yet (*owed* messages).
 
 use redis::{Cmd, Value};
 use rookery_stanza::BareJid;
@@ -12,11 +12,11 @@ use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// Owed rows that one script call looks at.
+/// Maximum undelivered messages that one script call reads.
 const MAX_SCAN: usize = 4096;
 
 impl RedisStore {
-    /// Marks rows as delivered.
+    /// Marks stored messages as delivered.
     pub(super) async fn confirm_rows(
         &self,
         account: &BareJid,
@@ -40,7 +40,7 @@ impl RedisStore {
             .map(drop)
     }
 
-    /// The first owed rows after `after`.
+    /// Reads the first undelivered messages after the id `after`.
     pub(super) async fn scan_owed(
         &self,
         account: &BareJid,
@@ -48,7 +48,7 @@ impl RedisStore {
         limit: usize,
         bytes: usize,
     ) -> Result<Batch, StoreError> {
-        // One more shows whether there are more.
+        // Ask for one extra message to find out whether more follow.
         let wanted = limit.saturating_add(1).min(MAX_SCAN);
         let (mut rows, left) = self.some_owed(account, after, wanted, bytes).await?;
         let is_last = left == 0 && rows.len() < wanted;
@@ -56,7 +56,7 @@ impl RedisStore {
         Ok(Batch { rows, is_last })
     }
 
-    /// Reads owed rows in order, up to `bytes`. Also returns how many of `limit` were left unread.
+    /// Reads undelivered messages in order, up to `bytes`. Also returns how many of `limit` were left unread.
     pub(super) async fn some_owed(
         &self,
         account: &BareJid,
@@ -66,7 +66,7 @@ impl RedisStore {
     ) -> Result<(Vec<Row>, usize), StoreError> {
         let keys = self.wire.keys(account);
         let mut command = self.reading_owed(&keys);
-        // Compare by order only: `g` sorts after every hex digit of an id.
+        // Compare only the sortable first half of the ids: `g` sorts after every hex digit of the second half.
         let from = after.map_or_else(
             || "-".to_owned(),
             |after| format!("({:016x}g", after.order()),
@@ -75,7 +75,7 @@ impl RedisStore {
         read(reply::one(self.wire.read(&keys, vec![command]).await?)?)
     }
 
-    /// Total size of the owed rows' records, in bytes.
+    /// Total size of the undelivered messages' records, in bytes.
     pub(super) async fn owed_size(&self, account: &BareJid) -> Result<u64, StoreError> {
         let keys = self.wire.keys(account);
         let mut command = self.reading_owed(&keys);
@@ -83,7 +83,7 @@ impl RedisStore {
         reply::int(&reply::one(self.wire.read(&keys, vec![command]).await?)?)
     }
 
-    /// Reads the owed rows with these ids, in order, up to `bytes`.
+    /// Reads the undelivered messages with these ids, in the given order, up to `bytes`.
     pub(super) async fn owed_with(
         &self,
         account: &BareJid,
@@ -112,7 +112,7 @@ impl RedisStore {
     }
 }
 
-/// The rows that a script has read, and how many are left.
+/// Parses a script's reply: the undelivered messages that it read, and how many it left unread.
 fn read(answer: Value) -> Result<(Vec<Row>, usize), StoreError> {
     let [rows, left] = reply::exactly(reply::list(answer)?)?;
     let rows = reply::list(rows)?.into_iter();
@@ -125,7 +125,7 @@ fn read_row(row: Value) -> Result<Option<Row>, StoreError> {
     let [id, record, instead, archived] = reply::exactly(reply::list(row)?)?;
     let id = place::id(&reply::text(id)?)?;
     let Some(record) = reply::maybe_bytes(record)? else {
-        tracing::warn!(%id, "undelivered message is missing from the log");
+        tracing::warn!(%id, "undelivered message is missing from the log in Redis and is skipped");
         return Ok(None);
     };
     let (instead, archived) = (reply::maybe_bytes(instead)?, reply::int(&archived)? == 1);

@@ -1,4 +1,4 @@
-//! Encoding of a row's Redis stream id and of its entry in the correspondent index.
+//! Encoding of a stored message's Redis stream id and of its entry in the correspondent index.
 
 use data_encoding::HEXLOWER;
 use rookery_stanza::{BareJid, Jid};
@@ -6,17 +6,18 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{Origin, RowId};
 use sha2::{Digest, Sha256};
 
-/// Number of low bits of an order that count the rows within one millisecond.
+/// Number of low bits in a message id's sort key that count the messages within one millisecond.
 const SEQUENCE_BITS: u32 = 20;
-/// Mask for those bits.
+/// Mask for the bits of a message id's sort key that count the messages within one millisecond.
 const SEQUENCE_MASK: u64 = (1 << SEQUENCE_BITS) - 1;
 
-/// The stream id for an order. The sequence part is offset by one, because Redis does not allow the id 0-0.
+/// Converts a message id's sort key to a Redis stream id. The sequence part is offset by one, because Redis does not
+/// allow the id 0-0.
 pub(crate) fn in_stream(order: u64) -> String {
     format!("{}-{}", order >> SEQUENCE_BITS, (order & SEQUENCE_MASK) + 1)
 }
 
-/// The order for a stream id.
+/// Converts a Redis stream id back to the message id's sort key.
 pub(crate) fn order(place: &str) -> Result<u64, StoreError> {
     let read = || {
         let (time, row) = place.split_once('-')?;
@@ -31,7 +32,7 @@ pub(crate) fn of_correspondent(with: &BareJid) -> String {
     digest::<8>(with.as_str())
 }
 
-/// A digest of the correspondent with its resource.
+/// A digest of the correspondent's full JID.
 pub(crate) fn of_resource(with: &Jid) -> String {
     digest::<4>(with.as_str())
 }
@@ -42,7 +43,7 @@ pub(crate) fn ending(with: &Jid, origin: Option<Origin>) -> String {
     format!("{}{origin}", of_resource(with))
 }
 
-/// The entry of a row in the index.
+/// Encodes a message's entry in the correspondent index.
 pub(crate) fn in_index(with: &Jid, order: u64, origin: Option<Origin>) -> String {
     format!(
         "{}{order:016x}{}",
@@ -62,7 +63,7 @@ pub(crate) struct IndexEntry<'a> {
 // === impl IndexEntry ===
 
 impl<'a> IndexEntry<'a> {
-    /// Reads an entry.
+    /// Parses an entry of the correspondent index.
     pub(crate) fn read(entry: &'a str) -> Result<Self, StoreError> {
         let read = || {
             let order = u64::from_str_radix(entry.get(16..32)?, 16).ok()?;
@@ -80,7 +81,7 @@ impl<'a> IndexEntry<'a> {
     }
 }
 
-/// An id from its 32 digits.
+/// Parses a message id from its 32 hex digits.
 pub(crate) fn id(text: &str) -> Result<RowId, StoreError> {
     text.parse()
         .map_err(|error| StoreError::Corrupt(format!("{text:?} is {error}")))

@@ -1,4 +1,4 @@
-//! Stored form of a log row.
+//! Stored form of a message in the Redis message log.
 
 use bytes::Bytes;
 use prost::Message;
@@ -7,7 +7,8 @@ use rookery_storage::StoreError;
 use rookery_storage::message_log::{IngressId, NewRow, Origin, Purpose, Row, RowId};
 use rookery_storage::record::{Record, RecordError};
 
-/// Stored form of a row. The keys that hold it determine whether it is archived and whether it is owed.
+/// Stored form of a message. The Redis keys that hold it determine whether it is archived and whether it awaits
+/// delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct StoredRow {
     pub(crate) salt: u64,
@@ -15,7 +16,7 @@ pub(crate) struct StoredRow {
     pub(crate) received: u64,
     pub(crate) with: Jid,
     pub(crate) origin: Option<Origin>,
-    /// The resources it was routed to, if it was owed.
+    /// The resources that the message was routed to, if it was stored for delivery.
     pub(crate) routed: Option<Vec<String>>,
     pub(crate) payload: Bytes,
 }
@@ -45,7 +46,7 @@ struct StoredMessage {
 // === impl StoredRow ===
 
 impl StoredRow {
-    /// A row that is about to be appended.
+    /// Builds the stored form of a message that is about to be appended.
     pub(crate) fn of(row: &NewRow) -> Self {
         let message = &row.message;
         Self {
@@ -59,7 +60,7 @@ impl StoredRow {
         }
     }
 
-    /// Converts to a `Row`; `None` if it is neither archived nor owed.
+    /// Converts to a `Row`; `None` if the message is neither archived nor awaiting delivery.
     pub(crate) fn row(
         self,
         order: u64,
@@ -78,7 +79,7 @@ impl StoredRow {
         })
     }
 
-    /// Reads a record.
+    /// Decodes a stored message.
     pub(crate) fn read(record: &[u8]) -> Result<Self, StoreError> {
         Self::from_record(record)
     }

@@ -1,4 +1,4 @@
-//! Payload replacement, retention, and erasure of a whole log.
+//! Payload replacement, retention, and erasure of a whole message log.
 
 use std::collections::BTreeMap;
 
@@ -14,17 +14,17 @@ use crate::queue::WhenFull;
 use crate::reply;
 use crate::store::RedisStore;
 
-/// What retention does to a row.
+/// What retention does to one stored message.
 #[derive(Debug, Default)]
 struct TrimAction {
-    /// Its entry in the index, if it leaves the archive.
+    /// The message's entry in the correspondent index, if the message is to be removed from the archive.
     unarchive: Option<String>,
-    /// Whether the row stops being owed.
+    /// Whether to stop delivery: the message has waited too long for a client.
     give_up: bool,
 }
 
 impl RedisStore {
-    /// Replaces the payload of a row.
+    /// Replaces the payload of a stored message. Returns whether the message exists.
     pub(super) async fn replace_payload(
         &self,
         account: &BareJid,
@@ -56,7 +56,7 @@ impl RedisStore {
         Ok(reply::int(&answer)? == 1)
     }
 
-    /// One step of retention.
+    /// Runs one step of retention on an account's message log.
     pub(super) async fn trim_log(
         &self,
         account: &BareJid,
@@ -99,7 +99,7 @@ impl RedisStore {
         })
     }
 
-    /// Decides what to do with the oldest rows. Also returns whether more than `limit` rows are affected.
+    /// Plans what retention does to the oldest messages. Also returns whether more than `limit` messages are affected.
     async fn fates(
         &self,
         account: &BareJid,
@@ -112,7 +112,7 @@ impl RedisStore {
         let until = format!("({:016x}", retention.oldest_owed());
         owed.arg(keys.key("owed")).arg("-").arg(until);
         owed.arg("LIMIT").arg(0).arg(some);
-        // All rows below this order have expired. The range is empty if it is 0.
+        // All archived messages with a sort key below `oldest` have expired. If `oldest` is 0, the range is empty.
         let oldest = retention.oldest_archived();
         let old = OrderRange {
             from: u64::from(oldest == 0),
@@ -131,7 +131,8 @@ impl RedisStore {
         let mut owed: Vec<RowId> = ids.map(|id| place::id(&id?)).collect::<Result<_, _>>()?;
         let ahead = reply::stored(ahead)?;
         if ahead > 0 {
-            // Some expired rows have ids later than their receive time.
+            // Some ids are later than their message's receive time, so find the expired messages by receive time
+            // instead.
             (gone, more) = self.too_old(&keys, retention, ahead, some).await?;
             owed = self
                 .owed_for_too_long(account, retention, ahead, some)
@@ -157,7 +158,7 @@ impl RedisStore {
         Ok((fates, more))
     }
 
-    /// Removes a log.
+    /// Removes an account's message log with all its Redis keys.
     pub(super) async fn erase_log(&self, account: &BareJid) -> Result<(), StoreError> {
         let keys = self.wire.keys(account);
         let mut command = cmd("UNLINK");
@@ -170,7 +171,7 @@ impl RedisStore {
             .write(&keys, vec![command], WhenFull::Refuse)
             .await?;
         directory::leave(&self.wire, HostList::Logs, account).await?;
-        // A row may have been appended in the meantime.
+        // A concurrent append may have recreated the message log, which must then be listed again.
         let mut command = cmd("EXISTS");
         command.arg(keys.key("home"));
         let answer = reply::one(self.wire.read(&keys, vec![command]).await?)?;

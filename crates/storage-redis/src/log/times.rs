@@ -1,8 +1,8 @@
 //! Queries by receive time, which is the timestamp that clients see.
 //!
-//! Rows are ordered by id, and ids never decrease. If the clock is behind the last id (it was set back, or the
-//! account's home moved to a node with a slow clock), the time in an id is later than the receive time. The field
-//! `ahead` of `home` holds the largest difference in milliseconds, and time queries extend their range by that much.
+//! Messages are ordered by id, and ids never decrease. If the clock is behind the last id (it was set back, or the
+//! account's home moved to a node with a slow clock), the time in an id is later than the receive time. The Redis hash
+//! `home` holds the largest difference in milliseconds, and time queries extend their range by that much.
 
 use redis::cmd;
 use rookery_stanza::BareJid;
@@ -15,7 +15,8 @@ use crate::reply;
 use crate::store::RedisStore;
 
 impl RedisStore {
-    /// Largest lead of an id over its receive time, in milliseconds; 0 if the filter has no time bounds.
+    /// The most by which the time in a message id is ahead of that message's receive time, in milliseconds; 0 if the
+    /// filter has no time bounds.
     pub(super) async fn ahead(&self, keys: &Keys, filter: &Filter) -> Result<u64, StoreError> {
         if filter.start.is_none() && filter.end.is_none() {
             return Ok(0);
@@ -25,8 +26,8 @@ impl RedisStore {
         reply::stored(reply::one(self.wire.read(keys, vec![command]).await?)?)
     }
 
-    /// Reads matching rows from one end, up to `limit` and the page size. Also returns whether the result is
-    /// complete.
+    /// Reads the archived messages that match `filter`, starting at `end`, up to `limit` and the page size. Also
+    /// returns whether the result is complete.
     pub(super) async fn matching(
         &self,
         keys: &Keys,
@@ -37,7 +38,7 @@ impl RedisStore {
     ) -> Result<(Vec<ArchivedRow>, bool), StoreError> {
         let (mut page, mut bytes) = (Vec::new(), 0);
         while !range.is_empty() {
-            // Read one extra row to find out whether there are more.
+            // Read one extra message to find out whether there are more.
             let most = limit.saturating_sub(page.len()).saturating_add(1);
             let some = Box::pin(self.between(keys, filter.with.as_ref(), range, end, most));
             let (some, complete) = some.await?;
@@ -62,7 +63,7 @@ impl RedisStore {
         Ok((page, true))
     }
 
-    /// Counts the matching rows in a range, up to a limit, by reading each.
+    /// Counts the matching messages in an id range, up to `limit`, by reading each one.
     pub(super) async fn count_matching(
         &self,
         keys: &Keys,
@@ -83,7 +84,7 @@ impl RedisStore {
         Ok(count)
     }
 
-    /// Up to `limit` rows of the archive that are too old, and whether there are more.
+    /// Finds up to `limit` archived messages that have expired, and returns whether there are more.
     pub(super) async fn too_old(
         &self,
         keys: &Keys,
@@ -104,7 +105,7 @@ impl RedisStore {
         Ok((old, !complete))
     }
 
-    /// Up to `limit` rows that are owed for too long.
+    /// Finds the ids of up to `limit` undelivered messages that have expired.
     pub(super) async fn owed_for_too_long(
         &self,
         account: &BareJid,
@@ -129,7 +130,7 @@ impl RedisStore {
     }
 }
 
-/// The latest timestamp that is older than `age`.
+/// The latest receive time at which a message is older than `age` at time `now`.
 fn before(now: u64, age: u64) -> Option<u64> {
     now.saturating_sub(age).checked_sub(1)
 }
