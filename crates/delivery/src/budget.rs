@@ -20,7 +20,7 @@ pub struct Budget {
 // === impl Budget ===
 
 impl Budget {
-    /// An empty budget of `limit` bytes. What is taken from it is counted in `all`, too.
+    /// Creates an empty budget of `limit` bytes. Reserved bytes are also added to `all`, the gauge for all sessions.
     pub fn new(limit: usize, all: Gauge) -> Self {
         Self {
             queued: AtomicUsize::new(0),
@@ -49,7 +49,7 @@ impl Budget {
         taken
     }
 
-    /// Releases `bytes` after they were written or returned.
+    /// Releases `bytes` of the budget after their stanzas were written to the client or returned to the home.
     pub fn give_back(&self, bytes: usize) {
         let less = |queued: usize| Some(queued.saturating_sub(bytes));
         let before = self

@@ -1,4 +1,4 @@
-//! Backpressure: counts a sender's stanzas in flight, and wakes the sender when they settle.
+//! Backpressure: counts a sender's stanzas in flight, and wakes the sender when they are delivered, stored or bounced.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -31,12 +31,13 @@ pub struct Load {
     pub bytes: usize,
 }
 
-/// Holds credit for stanzas in flight. Dropping the last clone settles them: all their effects are durable, delivered
-/// or answered.
+/// Holds a sender's credit while its stanzas are in flight.
+///
+/// Dropping the last clone releases the credit and *settles* the stanzas: they count as delivered, stored or answered.
 #[derive(Clone, Debug)]
 pub struct Permit {
     held: Arc<CreditGuard>,
-    /// Further observers to notify on settlement.
+    /// Observers to notify when the last clone of this permit is dropped.
     observers: Option<Arc<ObserverList>>,
 }
 
@@ -57,7 +58,7 @@ struct ObserverList {
 
 #[derive(Debug)]
 enum Observer {
-    /// The session or peer queue that numbered the stanzas.
+    /// Reports the stanzas' sequence numbers to the session or peer queue that assigned them.
     Numbered(SettlementGuard),
     /// The in-flight counter of a route.
     InFlight { _counted: InFlight },
@@ -67,7 +68,7 @@ enum Observer {
     Traced(Span),
 }
 
-/// Sequence numbers that are reported as settled on drop.
+/// When dropped, reports that the stanzas with these sequence numbers are delivered, stored or bounced.
 #[derive(Debug)]
 struct SettlementGuard {
     settlements: Arc<Settlements>,
@@ -85,7 +86,7 @@ struct CreditGuard {
 // === impl Credit ===
 
 impl Credit {
-    /// Creates credit for up to `limit` in flight.
+    /// Creates the credit of a sender that may have up to `limit` in flight.
     pub fn new(limit: Load) -> Arc<Self> {
         Arc::new(Self {
             stanzas: AtomicUsize::new(0),
@@ -118,7 +119,7 @@ impl Credit {
         }
     }
 
-    /// The current load.
+    /// The number and size of the sender's stanzas that are in flight now.
     pub fn in_flight(&self) -> Load {
         Load {
             stanzas: self.stanzas.load(Ordering::Acquire),
@@ -126,7 +127,7 @@ impl Credit {
         }
     }
 
-    /// Whether the load is below the limit.
+    /// Whether both the stanzas and the bytes in flight are below their limits.
     pub fn is_within_limit(&self) -> bool {
         let Load { stanzas, bytes } = self.in_flight();
         stanzas < self.limit.stanzas && bytes < self.limit.bytes
@@ -136,12 +137,12 @@ impl Credit {
 // === impl Permit ===
 
 impl Permit {
-    /// When the stanzas were read.
+    /// When the server read the permit's stanzas from their sender.
     pub fn since(&self) -> Instant {
         self.held.since
     }
 
-    /// Whether a session waits for the stanzas to settle, in order to acknowledge them to its client.
+    /// Whether a session waits for this permit to be released, in order to acknowledge the stanzas to its client.
     pub fn is_awaited(&self) -> bool {
         let mut observers = self.observers.as_deref();
         while let Some(ObserverList { observer, next }) = observers {
@@ -170,7 +171,7 @@ impl Permit {
         None
     }
 
-    /// Attaches a span that ends when the stanzas are settled.
+    /// Attaches a tracing span that ends when the stanzas are delivered, stored or bounced.
     #[must_use]
     pub fn traced(self, span: Option<Span>) -> Self {
         match span {
@@ -188,14 +189,14 @@ impl Permit {
         Some(self.clone().traced(Some(span)))
     }
 
-    /// Reports `numbers` to a session's `settlements` when the stanzas are settled.
+    /// Reports the stanzas' sequence `numbers` to their session once they are delivered, stored or bounced.
     #[must_use]
     pub fn settling(self, settlements: &Arc<Settlements>, numbers: Range<u64>) -> Self {
         self.numbered(settlements, numbers, true)
     }
 
-    /// Reports the number of a peer message to `settlements` when it is settled. `is_awaited` comes from the message:
-    /// a session on the sending node waits for it.
+    /// Reports the sequence number of a peer message to `settlements` once the message is fully processed.
+    /// `is_awaited` says whether a session on the sending node waits for that, to acknowledge its client.
     #[must_use]
     pub fn of_letter(self, settlements: &Arc<Settlements>, number: u64, is_awaited: bool) -> Self {
         self.numbered(settlements, number..number + 1, is_awaited)
@@ -224,7 +225,7 @@ impl Permit {
         }
     }
 
-    /// Merges several permits into one, which has the read time of the last.
+    /// Merges several permits into one, which takes the read time of the last. Returns `None` for an empty list.
     pub fn of_all(mut permits: Vec<Self>) -> Option<Self> {
         let last = permits.pop()?;
         if permits.is_empty() {
@@ -264,7 +265,7 @@ impl InFlight {
         Arc::strong_count(&self.0) == 1
     }
 
-    /// Returns a weak handle.
+    /// Returns a weak handle, which can tell when the route has drained but does not count as a stanza in flight.
     pub fn settling(&self) -> WeakInFlight {
         WeakInFlight(Arc::downgrade(&self.0))
     }
@@ -273,7 +274,7 @@ impl InFlight {
 // === impl WeakInFlight ===
 
 impl WeakInFlight {
-    /// Whether the route is unused and all its stanzas are settled.
+    /// Whether the route's counter was dropped and none of its stanzas is still in flight.
     pub fn is_over(&self) -> bool {
         self.0.strong_count() == 0
     }

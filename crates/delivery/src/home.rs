@@ -21,9 +21,9 @@ pub struct BindRequest {
     pub account: BareJid,
     /// The resource that the client asked for, not yet prepared; `None` lets the server choose.
     pub resource: Option<String>,
-    /// The session that binds.
+    /// The id of the session that requests the resource.
     pub session: SessionId,
-    /// Receives the session's deliveries.
+    /// The port through which the home delivers stanzas to the session.
     pub port: Arc<dyn SessionPort>,
     /// Options of the bind request.
     pub terms: BindParams,
@@ -39,15 +39,15 @@ pub struct BindParams {
     pub client: Option<ClientId>,
     /// Whether to enable message carbons (XEP-0280).
     pub carbons: bool,
-    /// Whether the client catches up from the archive. It then gets the archive's metadata, and archived messages are
-    /// no longer owed.
+    /// Whether the client catches up from the archive. If so, it gets the archive's metadata, and archived messages
+    /// are not delivered to it as offline messages.
     pub archive: bool,
 }
 
 /// The result of a successful bind.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BoundResource {
-    /// The full JID.
+    /// The full JID that was bound.
     pub jid: Jid,
     /// The archive's metadata at bind time. `None` if the client did not ask for it or nothing is archived.
     pub archive: Option<Metadata>,
@@ -58,16 +58,16 @@ pub struct BoundResource {
 #[error("resource not bound: {0}")]
 pub struct BindRefused(pub StanzaError);
 
-/// The home's mailbox is full. Holds the rejected batch.
+/// Error: the mailbox of the account's home is full. Holds the rejected batch, so that the caller can retry.
 #[derive(Debug)]
 pub struct Overloaded<T>(pub T);
 
 /// The homes of all accounts.
 pub trait Homes: Send + Sync + fmt::Debug {
-    /// The index of the arbiter that runs the home, sessions and connections of `account`.
+    /// The index of the worker thread that runs the home, sessions and connections of `account`.
     fn arbiter(&self, account: &BareJid) -> usize;
 
-    /// Whether `domain` hosts local rooms, whose messages arrive in the order of their row ids.
+    /// Whether `domain` hosts local rooms, whose messages arrive in the order of their stanza ids.
     fn has_rooms(&self, domain: &str) -> bool {
         let _ = domain;
         false
@@ -94,7 +94,7 @@ pub trait Homes: Send + Sync + fmt::Debug {
         permit: Permit,
     ) -> Result<(), Overloaded<Vec<Stanza>>>;
 
-    /// Reports that the client has received these rows of the account's log, in delivery order.
+    /// Reports that the client has received these stored messages. `rows` are their ids, in delivery order.
     fn confirmed(
         &self,
         session: &SessionKey,
@@ -103,8 +103,8 @@ pub trait Homes: Send + Sync + fmt::Debug {
 
     /// Reports that the session has lost its connection and stays bound for resumption (XEP-0198 §5).
     ///
-    /// `waiting` holds the logged messages queued in the session, in order: first the unacknowledged ones, and in
-    /// later calls the newly delivered ones.
+    /// `waiting` holds the stored messages that are queued in the session, in order. The first call passes the
+    /// unacknowledged ones, and later calls pass those delivered since.
     fn detached(
         &self,
         session: &SessionKey,
@@ -113,11 +113,11 @@ pub trait Homes: Send + Sync + fmt::Debug {
 
     /// Stops deliveries to a session that is about to move to another node.
     ///
-    /// The home confirms with [`SessionPort::suspended`]. A session that stays after all calls
-    /// [`detached`](Self::detached) or [`connected`](Self::connected).
+    /// The home confirms with [`SessionPort::suspended`]. If the move is cancelled, the session restarts deliveries by
+    /// calling [`detached`](Self::detached) or [`connected`](Self::connected).
     fn suspend(&self, session: &SessionKey) -> Result<(), Overloaded<()>>;
 
-    /// Reports that the client is connected and in this state (XEP-0352). Called on resumption and on every state
-    /// change.
+    /// Reports that the client is connected, and whether it is active or inactive (XEP-0352). Called on resumption and
+    /// on every state change.
     fn connected(&self, session: &SessionKey, state: ClientState) -> Result<(), Overloaded<()>>;
 }

@@ -1,8 +1,8 @@
 //! Interfaces and flow control for passing stanzas between sessions, homes, services and nodes.
 //!
 //! Sessions and account homes meet only at two traits: [`SessionPort`] (home to session) and [`Homes`] (session to
-//! home). A handover never blocks and never loses a stanza: it is accepted, or refused with a reason and the whole
-//! batch.
+//! home). Passing a batch never blocks and never loses a stanza: the receiver either accepts the batch, or returns all
+//! of it with a reason.
 //!
 //! Stanzas for a component go to its [`Service`], and its stanzas enter through a [`ServiceInlet`]. Messages for
 //! other nodes leave through [`Nodes`] and arrive at the [`ClusterHandler`]. A moving session leaves through

@@ -12,11 +12,11 @@ use crate::session::Delivery;
 label! {
     /// The three kinds of stanza.
     pub enum StanzaKind("kind") {
-        /// `<message/>`.
+        /// A `<message/>` stanza.
         Message = "message",
-        /// `<presence/>`.
+        /// A `<presence/>` stanza.
         Presence = "presence",
-        /// `<iq/>`.
+        /// An `<iq/>` stanza.
         Iq = "iq",
     }
 }
@@ -28,25 +28,25 @@ label! {
         StanzaBytes = "stream.max_stanza_bytes",
         /// How deep elements are nested.
         Depth = "stream.max_depth",
-        /// The attributes of an element.
+        /// The number of attributes of one element.
         Attributes = "stream.max_attributes",
-        /// The namespaces in scope.
+        /// The number of XML namespace declarations in scope.
         Namespaces = "stream.max_namespaces",
-        /// The length of a name.
+        /// The length of an XML name, in bytes.
         NameBytes = "stream.max_name_bytes",
         /// Bytes that a client sends before authentication.
         BytesBeforeAuth = "stream.max_bytes_before_auth",
-        /// Attempts to authenticate.
+        /// The number of authentication attempts on one stream.
         SaslRetries = "stream.sasl_retries",
-        /// Attempts to bind a resource.
+        /// The number of attempts to bind a resource on one stream.
         BindRetries = "stream.bind_retries",
-        /// Logins refused for lack of memory. Refused connections are counted elsewhere.
+        /// The node's memory limit. Counts refused logins; refused connections have their own metric.
         Memory = "limits.memory_bytes",
-        /// Resources of an account.
+        /// The number of bound resources of one account.
         Sessions = "router.sessions_per_account",
-        /// Contacts in a roster.
+        /// The number of contacts in one roster.
         RosterItems = "router.roster_items",
-        /// Bytes of a roster.
+        /// The size of one roster, in bytes.
         RosterBytes = "router.roster_bytes",
         /// Pending subscription requests.
         SubscriptionRequests = "router.subscription_requests",
@@ -54,21 +54,21 @@ label! {
         Offline = "router.offline_messages",
         /// Stanzas queued for one account, or their bytes.
         Waiting = "router.waiting_stanzas",
-        /// Bytes queued for another arbiter.
+        /// Bytes that one worker thread buffers for another whose mailbox is full.
         Parcels = "router.waiting_parcel_bytes",
-        /// Addresses that get directed presence of one session.
+        /// The number of recipients of one session's directed presence.
         DirectedPresence = "directed_presence",
-        /// Tasks that wait for the store or for a feature.
+        /// The number of background tasks that wait for the store or for a feature.
         Tasks = "tasks",
     }
 }
 
 label! {
-    /// Where a message went.
+    /// Whether a message was delivered to a client or stored offline.
     pub enum Path("path") {
-        /// To a client of this node.
+        /// The message was delivered to a client of this node.
         Local = "local",
-        /// Into the store.
+        /// The message was stored for an offline account.
         Offline = "offline",
     }
 }
@@ -80,7 +80,7 @@ label! {
         Overflow = "overflow",
         /// A stored message could not be read.
         Decode = "decode",
-        /// No client fetched it within the configured time.
+        /// No client fetched the message within the configured time.
         Expired = "expired",
     }
 }
@@ -92,7 +92,7 @@ macro_rules! conditions {
             /// A stanza error condition (RFC 6120 §8.3.3).
             pub enum ErrorCondition("condition") {
                 $(
-                    /// The condition of that name.
+                    /// The stanza error condition with the same name as this variant.
                     $variant = $name
                 ),+
             }
@@ -148,7 +148,7 @@ pub struct Metrics {
 // === impl Metrics ===
 
 impl Metrics {
-    /// Returns the handles for `registry`.
+    /// Returns the delivery metrics of `registry`, and registers them on first use.
     pub fn of(registry: &Registry) -> Self {
         let tracer = Tracer::of(registry);
         registry.shared(|registry| Self {
@@ -230,7 +230,7 @@ impl Metrics {
     }
 }
 
-/// The read time of a live message. `None` for stored messages and other stanzas.
+/// When the server read a message that is delivered live. `None` for stored messages and other stanzas.
 fn read_at(delivery: &Delivery) -> Option<Instant> {
     match delivery.stanza.kind {
         Kind::Message(_) => delivery.since,

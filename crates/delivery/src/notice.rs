@@ -2,13 +2,13 @@
 
 use rookery_stanza::{IqType, Jid, Kind, Stanza};
 
-/// The id that marks [`Notice::Suspended`] in the form of a stanza.
+/// The IQ id that identifies a [`Notice::Suspended`] when it is encoded as a stanza.
 const SUSPEND_ID: &str = "suspend";
 
 /// Information about a remote server that every node needs.
 #[derive(Clone, Debug)]
 pub enum Notice {
-    /// This user or domain has probed for accounts, and is refused for a while.
+    /// This remote user or domain has probed for existing accounts, so its stanzas are refused for a while.
     Suspended(Jid),
     /// A pubsub service has sent a page of a block list, or a change to one.
     BlockList(Stanza),

@@ -3,8 +3,9 @@
 //! On each node, one shard handles all traffic of an account. If the account's home is on another node, the shard
 //! forwards the stanzas from and to the account there, and delivers the replies to the local sessions.
 //!
-//! The sender keeps a peer message until the receiver has settled it. A node that is not the account's home returns
-//! the unprocessed messages ([`ReturnedMessages`]). The sender resends them to the next home, ahead of newer ones.
+//! The sender keeps a peer message until the receiver has acknowledged it as processed. A node that is not the
+//! account's home returns the unprocessed messages ([`ReturnedMessages`]). The sender resends them to the next home,
+//! ahead of newer ones.
 
 use std::fmt;
 
@@ -19,19 +20,19 @@ use crate::notice::Notice;
 use crate::routed::Stanzas;
 use crate::session::{Close, Delivery, RejectReason, SessionId, SessionKey};
 
-/// Identifies one run of a node's process. Never reused.
+/// Identifies a node from the start of its process to its exit. A restarted node gets a new id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeId(pub u64);
 
-/// Where an input came from, so that a node that is not its owner can return it.
+/// Where an input came from, so that it can be returned if the recipient's home is not on this node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Source {
-    /// From this node, without a number.
+    /// The input originated on this node, and has no sequence number.
     #[default]
     Here,
-    /// From the outbox of a node.
+    /// The input came from the outbox of a node.
     Node {
-        /// The sender.
+        /// The node that sent the input.
         node: NodeId,
         /// The number of the peer message.
         number: u64,
@@ -49,7 +50,7 @@ impl Source {
         }
     }
 
-    /// The source of one stanza or recipient of the same peer message.
+    /// Returns this source with the index `at`, which names one stanza or recipient of the peer message.
     #[must_use]
     pub fn item(mut self, at: u32) -> Self {
         if let Self::Node { item, .. } = &mut self {
@@ -62,51 +63,53 @@ impl Source {
 /// A peer message with its delivery metadata.
 #[derive(Debug)]
 pub struct Envelope {
-    /// The message.
+    /// The peer message to deliver.
     pub message: PeerMessage,
-    /// The originator's credit, released when all effects of the message are durable, delivered or answered. Each
-    /// receiving node creates its own permit.
+    /// The original sender's flow-control credit, released when the message's stanzas are delivered, stored or
+    /// bounced. Each receiving node creates its own permit.
     pub permit: Option<Permit>,
-    /// Sequence number between this sender and receiver; 0 before it is posted.
+    /// The message's sequence number between this sender and receiver; 0 until the message is sent.
     pub number: u64,
-    /// The original indices of its recipients, if it holds only a part of them.
+    /// If the message was split, the indices that its remaining recipients had in the original message.
     pub items: Option<Box<[u32]>>,
 }
 
 /// A message from the homes of one node to another node.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
-    /// Stanzas for accounts whose homes are on the receiver. Older nodes also send service stanzas this way, and
-    /// cannot take those back.
+    /// Stanzas for accounts whose homes are on the receiving node. Nodes of the previous version also send stanzas for
+    /// services this way, and cannot accept those back.
     Stanzas(Stanzas),
     /// A stanza for a room, a pubsub service, a remote domain or a component.
     ForService(Stanza, Option<IngressId>),
-    /// For the federation service.
+    /// A notice for the federation service of the receiving node.
     Notice(Notice),
-    /// From a session on the sender to the home of its account.
+    /// A message from a session on the sending node to the home of its account.
     FromSession(SessionKey, FromSession),
-    /// From the home of an account to a session on the receiver.
+    /// A message from the home of an account to a session on the receiving node.
     ToSession(SessionKey, ToSession),
     /// Registers the sender's sessions of an account with its new home.
     Register(BareJid, Vec<Registration>),
     /// A new home asks the receiver to register its sessions of the account.
     AskToRegister(BareJid),
-    /// Asks the former owner of a key to return its unprocessed messages. Answered by [`ReturnedMessages`].
+    /// Asks the former home of an account, room or domain to return the sender's unprocessed messages.
+    /// Answered by [`ReturnedMessages`].
     Recall(BareJid),
-    /// Unprocessed messages, from a node that is not the owner of their key.
+    /// Unprocessed messages, returned by a node that does not have their recipient's home.
     Returned(ReturnedMessages),
     /// The account was removed or its password changed: its sessions end, and its data are read again.
     CloseAccount(BareJid, Close),
-    /// From a node that is about to exit. It is settled when nothing is in flight to that node, and reaches no home.
+    /// Sent by a node that is about to exit. The receiver acknowledges it once nothing is in flight to that node, and
+    /// passes it to no home.
     Flush,
 }
 
-/// The peer messages for one key that a node has received and not started.
+/// Peer messages for one account, room or domain that a node returns to their sender without processing them.
 #[derive(Clone, Debug)]
 pub struct ReturnedMessages {
-    /// The account, room or domain.
+    /// The account, room or domain that the messages were for.
     pub key: BareJid,
-    /// The peer messages, in order.
+    /// The unprocessed peer messages, in the order in which they were sent.
     pub unbegun: Vec<UnprocessedItems>,
     /// The number of the last peer message that the node has examined.
     pub upto: u64,
@@ -124,13 +127,13 @@ pub struct UnprocessedItems {
 /// The state of a session, which its node sends to a new home of the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Registration {
-    /// The session.
+    /// The full JID and id of the session.
     pub key: SessionKey,
     /// The [state](ToSession::State) that the previous home last sent.
     pub state: Bytes,
-    /// Log rows that were delivered to the session and that its client has not confirmed.
+    /// Ids of the stored messages that were delivered to the session and that its client has not confirmed.
     pub unconfirmed: Vec<RowId>,
-    /// Rows that the client has confirmed, but whose confirmation may not be persisted.
+    /// Ids of the stored messages that the client has confirmed, but whose confirmation may not be persisted.
     pub confirmed: Vec<RowId>,
     /// The session is moving to another node, and accepts no deliveries until it has registered there.
     pub is_suspended: bool,
@@ -139,9 +142,9 @@ pub struct Registration {
 /// A client's stanza on its way to the home of its account.
 #[derive(Clone, Debug)]
 pub struct ClientStanza {
-    /// The stanza.
+    /// The stanza that the client sent.
     pub stanza: Stanza,
-    /// Deduplicates a message that is resent to another home after a crash.
+    /// The deduplication id, which identifies the message if it is resent to another home after a crash.
     pub ingress: Option<IngressId>,
 }
 
@@ -155,11 +158,11 @@ pub enum FromSession {
     Submit(Vec<ClientStanza>),
     /// The session has ended with these stanzas undelivered.
     Unbind(Vec<Delivery>),
-    /// The client has received these rows of the account's log.
+    /// The client has received the stored messages with these ids.
     Confirmed(Vec<RowId>),
     /// The session has lost its connection, and has these messages queued.
     Detached(Vec<Delivery>),
-    /// The client is connected and in this state.
+    /// The client is connected, and is active or inactive (XEP-0352).
     Connected(ClientState),
     /// The session rejected these deliveries.
     Refused(RejectReason, Vec<Delivery>),
@@ -172,9 +175,9 @@ pub enum FromSession {
 /// A message from a home to a session on another node.
 #[derive(Clone, Debug)]
 pub enum ToSession {
-    /// The result of the bind request.
+    /// The result of the session's bind request.
     Bound(Result<BoundResource, StanzaError>),
-    /// Stanzas for its client, in order.
+    /// Stanzas for the session's client, in order.
     Deliver(Vec<Delivery>),
     /// Closes the session.
     Close(Close),
@@ -188,10 +191,10 @@ pub enum ToSession {
 
 /// The other nodes, as the homes of this one see them.
 pub trait Nodes: Send + Sync + fmt::Debug {
-    /// This node.
+    /// The id of this node.
     fn own(&self) -> NodeId;
 
-    /// The other serving nodes.
+    /// The ids of the other nodes that are serving clients.
     fn others(&self) -> Vec<NodeId> {
         Vec::new()
     }
@@ -205,14 +208,14 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// The bound sessions of an account, with their nodes.
     fn sessions(&self, account: &BareJid) -> Vec<(SessionKey, NodeId)>;
 
-    /// The sessions of an account that have moved between nodes. These are certainly bound; another may still be
-    /// binding.
+    /// The sessions of an account that have moved between nodes. Such a session is known to be bound, whereas any
+    /// other session in the routing table may still be binding.
     fn moved_sessions(&self, account: &BareJid) -> Vec<SessionId>;
 
     /// Whether any node is serving. If none is, all are stopping or starting, and sessions may be saved.
     fn is_any_serving(&self) -> bool;
 
-    /// Whether the run of a node has not ended.
+    /// Whether the node process with this id has neither exited nor been declared dead.
     fn is_alive(&self, node: NodeId) -> bool;
 
     /// The node to which the component of `domain` is connected; `None` if it is on no other node.
@@ -224,11 +227,11 @@ pub trait Nodes: Send + Sync + fmt::Debug {
     /// Returns the message if the node is down, or if the queue is full and the message may be refused.
     fn post(&self, to: NodeId, envelope: Envelope) -> Result<u64, Box<Envelope>>;
 
-    /// The sequence number up to which a node has settled all peer messages.
+    /// The sequence number up to which the node `by` has acknowledged all peer messages as processed.
     fn settled(&self, by: NodeId) -> u64;
 
-    /// Removes the unprocessed messages from the queue to a node, and returns them in order. That node no longer
-    /// settles them.
+    /// Removes returned messages from the queue to the node `from`, and returns them in order. That node is no longer
+    /// expected to acknowledge them.
     fn take_back(&self, from: NodeId, unbegun: &[UnprocessedItems]) -> Vec<Envelope>;
 
     /// Frees the resource of a local session that its home has unbound. Called by the account's shard on the
@@ -242,7 +245,7 @@ pub trait ClusterHandler: Send + Sync + fmt::Debug {
     /// more.
     fn receive(&self, from: NodeId, messages: Vec<Envelope>) -> BoxFuture<'_, ()>;
 
-    /// Handles a node going down: reroutes the peer messages that it has not settled, in order.
+    /// Handles a node going down: reroutes, in order, the peer messages that the node has not acknowledged.
     fn fell(&self, node: NodeId, unsettled: Vec<Envelope>) -> BoxFuture<'_, ()>;
 
     /// Restores a session that has moved to this node from its serialised state.
@@ -251,13 +254,14 @@ pub trait ClusterHandler: Send + Sync + fmt::Debug {
     /// Handles a local session having moved to another node.
     fn left(&self, session: SessionKey) -> BoxFuture<'_, ()>;
 
-    /// The home of an account has left this node, or has come to another one while sessions of the account live here.
+    /// Handles a move of an account's home: away from this node, or to another node while the account has sessions
+    /// here.
     fn moved(&self, account: BareJid) -> BoxFuture<'_, ()>;
 
     /// Handles a membership change, after which homes without sessions may belong to other nodes.
     fn nodes_changed(&self) -> BoxFuture<'_, ()>;
 
-    /// Has the homes of their accounts send unavailable presence for sessions that crashed with their nodes.
+    /// Sends unavailable presence, through the accounts' homes, for sessions that were lost when their node crashed.
     fn departed(&self, sessions: Vec<Jid>) -> BoxFuture<'_, ()>;
 }
 

@@ -1,6 +1,7 @@
 //! Drops the room messages that an occupant on another server has already been sent.
 //!
-//! A local session does this for itself. For remote occupants it is done on the node that owns the link.
+//! A local session drops such duplicates itself. For remote occupants, the node that has the server-to-server stream
+//! does so.
 
 use std::collections::HashMap;
 
@@ -8,10 +9,10 @@ use rookery_stanza::{Jid, Kind, MessageType, PresenceType, Stanza};
 
 use crate::RoomPositions;
 
-/// Occupants in one generation. Those that get no message during a whole generation are forgotten.
+/// Occupants in one generation of the cache. An occupant that gets no message during a whole generation is evicted.
 const GENERATION_SIZE: usize = 32_768;
 
-/// The positions of the occupants that were sent a room message lately.
+/// The newest message sent from each room, for every remote occupant that was recently sent a room message.
 #[derive(Debug, Default)]
 pub struct RemoteOccupants {
     current: HashMap<Jid, RoomPositions>,
@@ -34,7 +35,8 @@ impl RemoteOccupants {
         self.of(to).is_duplicate(stanza, |_| true)
     }
 
-    /// Forgets a recipient's positions, because a stanza was not sent and may be retried.
+    /// Forgets which room messages a recipient was sent, so that the retry of a failed send is not taken for a
+    /// duplicate.
     pub fn forget(&mut self, recipient: Option<&Jid>) {
         if let Some(recipient) = recipient {
             self.current.remove(recipient);

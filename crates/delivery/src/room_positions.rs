@@ -7,13 +7,13 @@ use rookery_stanza::payload::room_status;
 use rookery_stanza::payload::stanza_id::StanzaId;
 use rookery_stanza::{Kind, MessageType, PresenceType, RowId, Stanza};
 
-/// How many rooms are remembered. Beyond that, the one that has been silent for longest is forgotten.
+/// How many rooms are remembered for one occupant. Beyond that, the room that has been silent longest is forgotten.
 const MAX_ROOMS: usize = 1024;
 
-/// The row id of the newest message that one occupant has received, for each room.
+/// The id of the newest message that one occupant has received from each room.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoomPositions {
-    /// By the bare JID of the room, sorted.
+    /// Each room's bare JID with the id of its newest message, sorted by JID.
     rooms: Vec<(Box<str>, RowId)>,
 }
 
@@ -40,7 +40,7 @@ impl RoomPositions {
         }
     }
 
-    /// Each room with its newest message.
+    /// Iterates over the rooms, each with the id of its newest message.
     pub fn iter(&self) -> impl Iterator<Item = (&str, RowId)> {
         self.rooms.iter().map(|(room, row)| (&**room, *row))
     }
@@ -49,7 +49,8 @@ impl RoomPositions {
         self.rooms.binary_search_by(|(it, _)| (**it).cmp(room))
     }
 
-    /// Whether a message is the newest of its room; `None` if it has no position.
+    /// Records a room message, and returns whether it is newer than the last one. `None` if the message has no stanza
+    /// id from a local room.
     fn advance(&mut self, message: &Stanza, has_rooms: impl Fn(&str) -> bool) -> Option<bool> {
         let (from, row) = (message.from.as_ref()?, StanzaId::row_of_room(message)?);
         match self.find(from.bare_str()) {
@@ -69,7 +70,8 @@ impl RoomPositions {
         }
     }
 
-    /// Forgets a room that the session has left (XEP-0045 §7.14). A new room of that name starts a new log.
+    /// Forgets a room if this presence shows that the session has left it (XEP-0045 §7.14). A later room with the same
+    /// name starts a new sequence of ids.
     fn note_leaving(&mut self, presence: &Stanza) {
         let Some(Ok(at)) = presence.from.as_ref().map(|it| self.find(it.bare_str())) else {
             return;

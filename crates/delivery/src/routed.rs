@@ -1,4 +1,4 @@
-//! Stanzas between homes.
+//! Stanzas in transit from one home to another.
 
 use rookery_stanza::{IngressId, Jid, Kind, Stanza};
 
@@ -9,7 +9,7 @@ use crate::credit::Permit;
 pub struct Routed {
     /// The stanza and its recipients.
     pub content: Stanzas,
-    /// The credit, released when all effects of the stanza are settled.
+    /// The sender's flow-control credit, released when the stanza is delivered, stored or bounced.
     pub permit: Option<Permit>,
 }
 
@@ -18,9 +18,9 @@ pub struct Routed {
 pub enum Stanzas {
     /// A stanza for the account in its `to`. A message may have an id for deduplication, set by its sender's home.
     One(Stanza, Option<IngressId>),
-    /// A stanza for each of several accounts.
+    /// One stanza to be sent to each of several accounts.
     Many(Stanza, Vec<Jid>),
-    /// A resource asks several accounts for their presence.
+    /// A presence probe from one resource to several accounts.
     Probe(Jid, Vec<Jid>),
 }
 
@@ -30,7 +30,7 @@ const JID_BYTES: usize = 100;
 // === impl Stanzas ===
 
 impl Stanzas {
-    /// Approximate size in memory, in bytes.
+    /// Approximate size of the stanza and its recipient list in memory, in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::One(stanza, _) => stanza.size(),

@@ -23,24 +23,24 @@ use crate::session::SessionId;
 pub struct ServiceStanza {
     /// The stanza, with sender and recipient.
     pub stanza: Stanza,
-    /// The credit, given back when the stanza was written.
+    /// The sender's flow-control credit, released when the stanza has been written to the service.
     pub permit: Option<Permit>,
     /// Deduplicates a message that is resent after a node crash. For presence, it identifies the available session.
     pub ingress: Option<IngressId>,
-    /// The outbox that it came from.
+    /// The outbox that the stanza came from, to which it returns if its recipient's home has moved.
     pub source: Source,
 }
 
 /// Which node of a cluster handles the stanzas for an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Placement {
-    /// The sender's node.
+    /// The sender's own node handles the stanza.
     AnyNode,
-    /// The node that the routing table gives for this key.
+    /// The node that the routing table names as the home of this address.
     Home(BareJid),
     /// The node to which the component is connected.
     Connection {
-        /// Whether that is this node.
+        /// Whether the component is connected to this node.
         is_here: bool,
     },
 }
@@ -64,16 +64,16 @@ pub enum Unreachable {
     TooLarge,
     /// The remote server did not authenticate this server for the sender's domain.
     Disbelieved,
-    /// The request was on a node that crashed, and may have been carried out.
+    /// The request was sent to a node that then crashed, and may have been executed there.
     NodeDown,
 }
 
 /// A stanza that a service has rejected.
 #[derive(Debug)]
 pub struct RejectedStanza {
-    /// The stanza.
+    /// The rejected stanza, with its sender's credit.
     pub outward: ServiceStanza,
-    /// The reason.
+    /// Why the service rejected the stanza.
     pub why: Unreachable,
 }
 
@@ -90,12 +90,12 @@ pub enum BindStatus {
 
 /// Handles the stanzas for domains other than the hosts.
 pub trait Service: Send + Sync + fmt::Debug {
-    /// Its prepared domains, connected or not; the same on every node. The hosts list them in service discovery
-    /// (XEP-0030 §4).
+    /// The service's normalised domains, connected or not; the same on every node. The hosts list them in service
+    /// discovery (XEP-0030 §4).
     fn domains(&self) -> Vec<String>;
 
-    /// Queues a stanza for one of its domains, in order, or rejects it. An accepted stanza is later reported as
-    /// [`written`](ServiceInlet::written) or [`returned`](ServiceInlet::returned).
+    /// Queues a stanza for one of the service's domains, in order, or rejects it. An accepted stanza is later reported
+    /// as [`written`](ServiceInlet::written) or [`returned`](ServiceInlet::returned).
     fn deliver(&self, outward: ServiceStanza) -> Result<(), Box<RejectedStanza>>;
 
     /// Which node handles the stanzas for an address of these domains.
@@ -104,7 +104,7 @@ pub trait Service: Send + Sync + fmt::Debug {
         Placement::AnyNode
     }
 
-    /// Whether its domains have rooms that send their messages in the order of their row ids.
+    /// Whether the service hosts rooms, which send their messages in the order of their stanza ids.
     fn has_rooms(&self) -> bool {
         false
     }
@@ -119,7 +119,7 @@ pub trait Service: Send + Sync + fmt::Debug {
         let _ = is_draining;
     }
 
-    /// The node stops. The future ends when the service's homes have recorded what they delivered.
+    /// Closes the service at node shutdown. Resolves when the service's homes have recorded what they delivered.
     fn close(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }
@@ -136,7 +136,7 @@ pub trait Service: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Takes a notice from the same service on another node.
+    /// Handles a notice from the same service on another node.
     fn notify(&self, notice: &Notice) {
         let _ = notice;
     }
@@ -145,8 +145,8 @@ pub trait Service: Send + Sync + fmt::Debug {
     /// their nodes.
     fn nodes_changed(&self) {}
 
-    /// Removes the queued stanzas that were read before `before`. A stanza that may be partly written stays, and only
-    /// its credit is released.
+    /// Removes and returns the queued stanzas that the server read before `before`. A stanza that may be partly
+    /// written stays queued, and only its sender's credit is released.
     fn take_overdue(&self, before: Instant) -> Vec<ServiceStanza> {
         let _ = before;
         Vec::new()
@@ -155,10 +155,10 @@ pub trait Service: Send + Sync + fmt::Debug {
 
 /// Records which service domains are connected to this node.
 pub trait ServiceDirectory: Send + Sync + fmt::Debug {
-    /// A component has connected here. `stream` identifies its stream on this node.
+    /// Records that a component has connected to this node. `stream` identifies the component's stream here.
     fn attached(&self, domain: &str, stream: u64);
 
-    /// The component's stream has ended.
+    /// Records that the stream of a component on this node has ended.
     fn detached(&self, domain: &str, stream: u64);
 }
 
@@ -199,14 +199,14 @@ pub struct Services {
     by_domain: Arc<BTreeMap<String, Arc<dyn Service>>>,
     /// The service for all other domains (federation), if there is one.
     others: Option<Arc<dyn Service>>,
-    /// The domains of the hosts, which no service has.
+    /// The domains of this server's own hosts, which are never routed to a service.
     hosts: Arc<BTreeSet<String>>,
 }
 
 // === impl ServiceStanza ===
 
 impl ServiceStanza {
-    /// A stanza that has not passed an outbox yet.
+    /// Creates a stanza for a service that has not passed through an outbox yet.
     pub fn new(stanza: Stanza, ingress: Option<IngressId>, permit: Option<Permit>) -> Self {
         Self {
             stanza,
@@ -216,8 +216,10 @@ impl ServiceStanza {
         }
     }
 
-    /// Removes the stanzas read before `before` from `waiting`, for the caller to bounce. Stanzas `under_way`, errors
-    /// and results cannot bounce: they stay, and only their credit is released.
+    /// Removes the stanzas read before `before` from `waiting`, for the caller to bounce.
+    ///
+    /// Stanzas that are being written (`under_way`), errors and IQ results cannot bounce. They stay queued, and only
+    /// their sender's credit is released.
     pub fn take_overdue<'a>(
         waiting: &'a mut VecDeque<Self>,
         under_way: impl Iterator<Item = &'a mut Self>,
@@ -279,7 +281,7 @@ impl Unreachable {
             ),
             Self::NodeDown => (
                 Condition::RemoteServerTimeout,
-                "the node that had the request is down",
+                "the cluster node that was handling the request went down",
             ),
             Self::NoAnswer => (
                 Condition::RemoteServerTimeout,
@@ -331,10 +333,10 @@ impl Services {
         self.by_domain.keys().map(String::as_str)
     }
 
-    /// Hands over a stanza to the service of its recipient's domain.
+    /// Passes a stanza to the service of its recipient's domain.
     ///
     /// # Errors
-    /// With the stanza, if the service does not take it or there is none.
+    /// Returns the stanza if the service rejects it, or if no service has that domain.
     pub fn deliver(&self, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let to = stanza.stanza.to.as_ref();
         match to.and_then(|to| self.of(to.domain())) {
@@ -362,12 +364,12 @@ impl Services {
         service.map_or(Placement::AnyNode, |it| it.placement(to))
     }
 
-    /// The node stops: see [`Service::close`].
+    /// Closes all services at node shutdown: see [`Service::close`].
     pub async fn close(&self) {
         join_all(self.all.iter().map(|service| service.close())).await;
     }
 
-    /// Whether this domain is another server's.
+    /// Whether this domain belongs to a remote server, and so is reached through federation.
     pub fn is_of_others(&self, domain: &str) -> bool {
         !self.by_domain.contains_key(domain) && self.of(domain).is_some()
     }
@@ -385,7 +387,7 @@ impl Services {
         service.is_some_and(|service| service.is_blocked(sender))
     }
 
-    /// Hands a notice from another node to the federation service.
+    /// Passes a notice from another node to the federation service.
     pub fn notify(&self, notice: &Notice) {
         self.others.iter().for_each(|it| it.notify(notice));
     }

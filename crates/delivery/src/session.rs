@@ -13,9 +13,9 @@ pub struct SessionId(pub u64);
 /// Identifies a bound session. The id tells apart successive sessions with the same full JID.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct SessionKey {
-    /// The full JID.
+    /// The full JID that the session is bound to.
     pub jid: Jid,
-    /// The session that has it now.
+    /// The id of the session that is bound to the JID.
     pub id: SessionId,
 }
 
@@ -30,30 +30,33 @@ pub struct Delivery {
     pub since: Option<Instant>,
 }
 
-/// Who keeps a stanza until the client has received it.
+/// Which component is responsible for a stanza until the client has received it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Custody {
-    /// Only the session, which returns it to the home if its client does not get it.
+    /// The session holds the only copy, and returns the stanza to the home if the client does not receive it.
     #[default]
     Session,
-    /// The account's log. The session reports the row through [`Homes::confirmed`](crate::Homes::confirmed) once the
-    /// client has it, or else returns the stanza.
+    /// The stanza is stored in the account's message log under this id.
+    ///
+    /// The session reports the id through [`Homes::confirmed`](crate::Homes::confirmed) once the client has the
+    /// stanza, or else returns the stanza.
     Log(RowId),
-    /// Nobody, because it may be lost: a carbon (XEP-0280), or the result of a repeatable query. A carbon of an
-    /// archived message has the id of that row.
+    /// The stanza may be lost: it is a carbon (XEP-0280), or the result of a repeatable query. A carbon of an archived
+    /// message carries that message's id.
     Copy(Option<RowId>),
-    /// A carbon of a message that was resent after a crash. A session drops it if it has had this row, or a newer one.
+    /// A carbon of a message that was resent after a crash. The session drops the carbon if it has already seen this
+    /// message id or a newer one.
     RepeatedCopy(RowId),
 }
 
 /// Why a session is asked to end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
-    /// Another session took its resource (RFC 6120 §7.7.2.2): `conflict`.
+    /// Another session took this session's resource (RFC 6120 §7.7.2.2). The stream error is `conflict`.
     Conflict,
     /// The account was removed or its password changed: `not-authorized`.
     NotAuthorized,
-    /// The node stops: `system-shutdown`.
+    /// The node is shutting down. The stream error is `system-shutdown`.
     SystemShutdown,
     /// The client did not read what was sent to it: `policy-violation`.
     SlowConsumer,
@@ -75,7 +78,7 @@ pub enum RejectReason {
 /// A batch that a session has rejected.
 #[derive(Debug)]
 pub struct RejectedBatch {
-    /// The reason.
+    /// Why the session rejected the batch.
     pub why: RejectReason,
     /// The rejected deliveries, in order.
     pub batch: Vec<Delivery>,
@@ -86,7 +89,7 @@ pub trait SessionPort: Send + Sync + fmt::Debug {
     /// Delivers a batch, in order. The session accepts all of it or none.
     fn deliver(&self, batch: Vec<Delivery>) -> Result<(), RejectedBatch>;
 
-    /// Asks the session to end. It will unbind by itself; asking again changes nothing.
+    /// Asks the session to end, after which the session unbinds itself. Repeating the request has no effect.
     fn close(&self, reason: Close);
 
     /// Confirms that the home delivers nothing more until the session [continues](crate::Homes::detached), here or on
@@ -111,7 +114,7 @@ impl Custody {
         matches!(self, Self::Copy(_) | Self::RepeatedCopy(_))
     }
 
-    /// The row in the account's log, if it has one that is owed.
+    /// The stanza's id in the account's message log, if the client has to confirm receipt of the stanza.
     pub fn row(self) -> Option<RowId> {
         match self {
             Self::Log(row) => Some(row),

@@ -3,8 +3,8 @@
 //! A session moves when its client resumes on another node (XEP-0198 §5), or when its node stops. From node A to node
 //! B:
 //!
-//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A gives it away ([`LocalSessions::give`]). The session
-//!    drops its connection, and waits until all stanzas of its client are settled.
+//! 1. B requests the stream ([`SessionTransfer::fetch`]), or A hands it over ([`LocalSessions::give`]). The session
+//!    drops its connection, and waits until all stanzas of its client are delivered, stored or bounced.
 //! 2. Its home stops delivering ([`Homes::suspend`](crate::Homes::suspend)), and sends its state for the session.
 //! 3. A serialises the session and sends it to B. The routing table then places the session on B
 //!    ([`SessionTransfer::go`]). It ends on A, and B restores it ([`LocalSessions::take`]) and registers it with its
@@ -26,17 +26,17 @@ use crate::session::{SessionKey, SessionPort};
 /// Why a session moves to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MoveReason {
-    /// Its client resumes the stream there, which replaces any remaining connection.
+    /// The client resumes its stream on the other node, which replaces any remaining connection.
     Resumed,
-    /// Its node is stopping or rebalancing, so the client must reconnect elsewhere.
+    /// The session's node is stopping or rebalancing, so the client must reconnect elsewhere.
     GivenAway,
 }
 
 /// Why a session did not move to another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MoveError {
-    /// There is no such stream of this account.
-    #[error("there is no such stream")]
+    /// The account has no resumable stream with this id.
+    #[error("the account has no resumable stream with this id")]
     Unknown,
     /// The stream was not resumed in time. Holds the number of handled client stanzas, modulo 2^32.
     #[error("the stream was not resumed in time")]
@@ -56,16 +56,16 @@ pub trait SessionTransfer: Send + Sync + fmt::Debug {
         false
     }
 
-    /// Resolves when a session of this account may move to `to`.
+    /// Resolves when a session of this account may move to the node `to`.
     ///
     /// # Errors
-    /// This node stops and cannot save the session after all, so it must end.
+    /// Fails if this node is stopping and can no longer save the session, which must then end.
     fn ready(&self, account: &BareJid, to: NodeId) -> BoxFuture<'static, Result<(), MoveError>>;
 
     /// Transfers a serialised session to another node. Resolves when the session belongs to that node.
     ///
     /// # Errors
-    /// The session stays on this node.
+    /// Fails if the transfer did not happen. The session then stays on this node.
     fn go(
         &self,
         session: &SessionKey,
@@ -82,35 +82,35 @@ pub trait Peers: SessionTransfer {
     /// Whether another node is alive.
     fn is_any_alive(&self) -> bool;
 
-    /// Waits until each other member has served since this call, at most for 10 seconds.
+    /// Waits until every other cluster member has been seen serving since this call, but at most 10 seconds.
     fn until_returned(&self) -> BoxFuture<'_, ()>;
 
     /// Whether the home of an account is on this node.
     fn is_home_here(&self, account: &BareJid) -> bool;
 
-    /// Whether a session is moving to this node. Once the node drains, only moves that the cluster log has already
-    /// assigned arrive.
+    /// Whether a session is moving to this node. Once the node is draining, the only sessions that still arrive are
+    /// those that the Raft log has already assigned to it.
     fn are_coming(&self) -> bool;
 
-    /// Enters a restored session in the routing table. False if its resource is taken or the nodes do not agree: then
-    /// it has ended.
+    /// Enters a restored session in the routing table. Returns false if its resource is taken or the nodes reach no
+    /// agreement; the session then counts as ended.
     fn bring_back<'a>(&'a self, session: &'a SessionKey) -> BoxFuture<'a, bool>;
 }
 
-/// A session that has come from another node, or from an earlier run of this one.
+/// A session that was transferred from another node, or restored after a restart of this one.
 #[derive(Debug)]
 pub struct ReceivedSession {
-    /// Receives the session's deliveries.
+    /// The port through which the home delivers stanzas to the session.
     pub port: Arc<dyn SessionPort>,
-    /// The state that its previous home last sent.
+    /// The serialised session state that the account's previous home last sent.
     pub state: Bytes,
-    /// The rows of its account's log that its client has not confirmed.
+    /// Ids of the stored messages that the session's client has not confirmed.
     pub unconfirmed: Vec<RowId>,
 }
 
 /// The BOSH sessions (XEP-0124) of this node, whose requests may arrive at any node.
 pub trait HttpSessions: Send + Sync + fmt::Debug {
-    /// Answers a request.
+    /// Handles a serialised BOSH request that another node received, and returns the response.
     fn answer(&self, request: Bytes) -> BoxFuture<'static, Bytes>;
 }
 

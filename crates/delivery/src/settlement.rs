@@ -1,4 +1,4 @@
-//! Tracks which stanzas of a client are settled, and may therefore be acknowledged (XEP-0198 §4).
+//! Tracks which stanzas of a client are delivered, stored or bounced, and may therefore be acknowledged (XEP-0198 §4).
 
 use std::future::poll_fn;
 use std::mem;
@@ -9,9 +9,10 @@ use std::task::{Context, Poll};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
-/// Collects the numbers of stanzas that are settled, for the session that counts them.
+/// Collects the sequence numbers of stanzas that are delivered, stored or bounced, so that their session can
+/// acknowledge them.
 ///
-/// There are never more of them than the client has credit for.
+/// The collection is bounded, because the client's credit limits its stanzas in flight.
 #[derive(Debug, Default)]
 pub struct Settlements {
     settled: Mutex<Vec<Range<u64>>>,
@@ -26,7 +27,8 @@ impl Settlements {
         Arc::default()
     }
 
-    /// Waits for newly settled numbers, and returns them as ranges in any order. Only one task may wait at a time.
+    /// Waits until more stanzas can be acknowledged, and returns their sequence numbers as ranges in any order. Only
+    /// one task may wait at a time.
     pub async fn next(&self) -> Vec<Range<u64>> {
         poll_fn(|context| self.poll(context)).await
     }
@@ -42,7 +44,7 @@ impl Settlements {
         settled.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Marks `numbers` as settled.
+    /// Marks the stanzas with these sequence numbers as ready to be acknowledged, and wakes the session.
     pub(crate) fn settle(&self, numbers: Range<u64>) {
         self.settled.lock().push(numbers);
         self.waker.wake();
