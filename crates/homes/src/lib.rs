@@ -3,9 +3,9 @@
 //! A *key* names an account, a room, a pubsub service, a remote domain or a component. One node is its *owner*.
 //!
 //! 1. Only the owner handles a stanza. The sender looks the owner up first.
-//! 2. A node that is not the owner returns what it has not started ([`Returns`]).
-//! 3. The sender resends returned and unsettled stanzas, in order, before anything later ([`Outbox`]).
-//! 4. A timeout may bounce a stanza. It never lets a later one overtake it.
+//! 2. A node that is not the owner returns the stanzas that it has not begun to process ([`Returns`]).
+//! 3. The sender resends returned and unacknowledged stanzas, in order, before any later one ([`Outbox`]).
+//! 4. A timeout may bounce a stanza, but never lets a later stanza overtake it.
 //!
 //! The owner runs each home on a [`Scheduler`]: opening, open with pending writes, leaving.
 //!

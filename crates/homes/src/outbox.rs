@@ -1,14 +1,14 @@
-//! The sender's side: stanzas for one key go to one owner at a time.
+//! The sender's side of a home move: stanzas for one account, room or domain go to one owner node at a time.
 
 use std::collections::VecDeque;
 
 use rookery_delivery::NodeId;
 
-/// This node's outgoing stanzas for one key.
+/// This node's outgoing stanzas for one account, room or domain.
 ///
-/// While the owner stays the same, the outbox only notes the last peer message; the peer queue keeps the unsettled
-/// ones. When the owner changes, the outbox is *moving*: it recalls what the former owner has not started, and holds
-/// everything new.
+/// While the owner node stays the same, the outbox only records the number of the last peer message; the peer queue
+/// keeps the unacknowledged ones. When the owner changes, the outbox is *moving*: it recalls the stanzas that the
+/// former owner has not processed, and holds all new ones.
 #[derive(Debug)]
 pub struct Outbox<T> {
     owner: NodeId,
@@ -20,9 +20,9 @@ pub struct Outbox<T> {
 #[derive(Debug)]
 struct MoveState<T> {
     recall: RecallState,
-    /// In the order in which they came back.
+    /// Items that the former owner returned or never acknowledged, in the order in which they came back.
     returned: Vec<(Position, T)>,
-    /// New items with their sizes.
+    /// New items that are held until the move ends, each with its size in bytes.
     held: VecDeque<(usize, T)>,
     held_bytes: usize,
 }
@@ -34,18 +34,19 @@ enum RecallState {
     Answered,
 }
 
-/// The place of an item among those that were sent.
+/// The position of an item in the original send order, by which returned items are sorted for resending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Position {
     number: u64,
-    /// An owner starts the items of a peer message in order, so the ones that it returns come after the others.
+    /// Returned items sort after unacknowledged items of the same peer message, because an owner processes a message's
+    /// items in order and returns only the rest.
     was_returned: bool,
 }
 
 // === impl Outbox ===
 
 impl<T> Outbox<T> {
-    /// An outbox that has sent nothing yet.
+    /// Creates an empty outbox that sends to `owner`.
     pub fn new(owner: NodeId) -> Self {
         Self {
             owner,
@@ -54,7 +55,7 @@ impl<T> Outbox<T> {
         }
     }
 
-    /// The node that it sends to; while it is moving, the former owner.
+    /// The node that the outbox sends to. During a move this is still the former owner.
     pub fn owner(&self) -> NodeId {
         self.owner
     }
@@ -69,7 +70,7 @@ impl<T> Outbox<T> {
         self.moving.is_some()
     }
 
-    /// Whether it can be dropped, given that the owner has settled all peer messages up to `settled`.
+    /// Whether the outbox can be dropped, given that the owner has acknowledged all peer messages up to `settled`.
     pub fn is_idle(&self, settled: u64) -> bool {
         !self.is_moving() && self.last <= settled
     }
@@ -85,7 +86,7 @@ impl<T> Outbox<T> {
         })
     }
 
-    /// The owner has changed. Returns true if the caller must post a recall to the former owner now.
+    /// Records that the owner node has changed. Returns true if the caller must now send a recall to the former owner.
     #[must_use]
     pub fn recall(&mut self) -> bool {
         let moving = self.moving();
@@ -111,13 +112,14 @@ impl<T> Outbox<T> {
         self.moving().recall = RecallState::Answered;
     }
 
-    /// Whether the recall was answered.
+    /// Whether the former owner has answered the recall, and so has returned all items that it did not process.
     pub fn is_recalled(&self) -> bool {
         let moving = self.moving.as_ref();
         moving.is_some_and(|it| it.recall == RecallState::Answered)
     }
 
-    /// The owner returned an item of this peer message. It returns all later ones too, until the next recall.
+    /// Records an item that the owner returned from peer message `number`. The owner also returns all later items,
+    /// until it gets the next recall.
     pub fn returned(&mut self, number: u64, item: T) {
         let moving = self.moving();
         if moving.recall == RecallState::Answered {
@@ -131,7 +133,7 @@ impl<T> Outbox<T> {
         moving.returned.push((position, item));
     }
 
-    /// The owner went down without settling an item of this peer message.
+    /// Records an item of peer message `number` that the owner had not acknowledged when it went down.
     pub fn unsettled(&mut self, number: u64, item: T) {
         let was_returned = false;
         let position = Position {
@@ -170,7 +172,7 @@ impl<T> Outbox<T> {
         overdue.into_iter().map(|(_, item)| item).collect()
     }
 
-    /// All items that wait here, in any order.
+    /// All returned and held items of the outbox, in any order.
     pub fn items(&self) -> impl Iterator<Item = &T> {
         self.moving.iter().flat_map(|moving| {
             let returned = moving.returned.iter().map(|(_, item)| item);

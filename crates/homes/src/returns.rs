@@ -1,4 +1,4 @@
-//! The receiver's side: a node that is not the owner of a key returns what it has not started.
+//! The receiver's side of a home move: a node that does not have a home returns the unprocessed messages for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,9 +10,9 @@ use rookery_stanza::BareJid;
 /// Collects the unprocessed peer messages that this node returns to their senders.
 #[derive(Debug, Default)]
 pub struct Returns {
-    /// Collected until the next [`post`](Self::post).
+    /// The items to return, by sender and recipient, collected until the next [`post`](Self::post).
     batches: BTreeMap<(NodeId, BareJid), Batch>,
-    /// Senders that got something back and have not recalled the rest yet.
+    /// Senders to which an item was returned, and that have not yet recalled their remaining items.
     unrecalled: BTreeSet<(NodeId, BareJid)>,
 }
 
@@ -21,15 +21,15 @@ struct Batch {
     unstarted: Vec<UnprocessedItems>,
     /// The number of the last peer message that was examined.
     upto: u64,
-    /// The peer messages must not count as settled before their sender has them back.
+    /// Delays the acknowledgement of the peer messages until their sender has received them back.
     permits: Vec<Permit>,
 }
 
 // === impl Returns ===
 
 impl Returns {
-    /// Whether everything from this sender must go back, even if this node is the owner again: it would overtake a
-    /// returned item.
+    /// Whether all messages from `sender` for `key` must be returned, even if this node is the owner again. Otherwise
+    /// they would overtake an item that was already returned.
     pub fn is_returning(&self, sender: NodeId, key: &BareJid) -> bool {
         !self.unrecalled.is_empty() && self.unrecalled.contains(&(sender, key.clone()))
     }
@@ -52,7 +52,7 @@ impl Returns {
         }
     }
 
-    /// Answers a recall. All earlier messages of its sender have been started or returned.
+    /// Queues the answer to a recall. The caller must have processed or returned all earlier messages of its sender.
     pub fn answer_recall(&mut self, key: &BareJid, recall: Source) {
         if let Source::Node { node, number, .. } = recall {
             self.unrecalled.remove(&(node, key.clone()));
@@ -66,7 +66,7 @@ impl Returns {
         self.unrecalled.retain(|(node, _)| *node != sender);
     }
 
-    /// Sends the collected batches.
+    /// Sends the collected returns and recall answers to their nodes.
     pub fn post(&mut self, nodes: &dyn Nodes) {
         while let Some(((node, key), batch)) = self.batches.pop_first() {
             let message = PeerMessage::Returned(ReturnedMessages {
@@ -78,7 +78,7 @@ impl Returns {
                 permit: Permit::of_all(batch.permits),
                 ..message.into()
             };
-            // A sender that is down needs nothing back.
+            // The error is ignored: a sender that is down does not need its messages back.
             drop(nodes.post(node, envelope));
         }
     }

@@ -1,13 +1,13 @@
 //! The jobs that the store is running for one home, and the steps that wait for them.
 //!
-//! Jobs that only append run side by side: the log takes them in order, and one sync may cover several. Any other job
-//! starts when all of those are done, so a read sees every earlier write.
+//! Jobs that only append run concurrently: the message log takes them in order, and one sync may cover several. Any
+//! other job starts when all of those are done, so a read sees every earlier write.
 
 use std::collections::VecDeque;
 
 use super::{FinishedJob, Step};
 
-/// Jobs of one home that may run at once. Later inputs wait, and then form one job together.
+/// Maximum concurrent store jobs of one home. Later inputs wait, and are then batched into one job.
 const MAX_JOBS: usize = 4;
 
 /// The running jobs, oldest first.
@@ -16,7 +16,7 @@ pub(super) struct Jobs<S, A> {
     running: VecDeque<Job<S, A>>,
     /// Steps of finished jobs that need the store again, once all jobs are done.
     retries: Vec<S>,
-    /// Later steps that need more than an append.
+    /// Later steps that do more than append, and so must wait until all running jobs are done.
     blocked: Vec<S>,
 }
 
@@ -26,9 +26,9 @@ struct Job<S, A> {
     steps: Vec<S>,
     /// Whether any of the steps sends a stanza.
     sends: bool,
-    /// Whether other appending jobs may start beside it.
+    /// Whether other append-only jobs may run concurrently with this job.
     is_shared: bool,
-    /// The store's answer, if it came before that of an earlier job.
+    /// The store's result for this job, held until all earlier jobs are done.
     answer: Option<A>,
 }
 

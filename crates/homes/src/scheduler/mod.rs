@@ -1,4 +1,4 @@
-//! The lifecycle of a home and the order of its writes and effects, for every kind of entity. No I/O.
+//! Schedules the loading, store writes and outgoing stanzas of a home, for accounts, rooms and pubsub alike. No I/O.
 //!
 //! A home is *opening*, *open* with or without running store jobs, or *leaving*. Its shell works in turns:
 //!
@@ -15,33 +15,33 @@ mod tests;
 
 use jobs::Jobs;
 
-/// Steps that one turn may hold for the store.
+/// Maximum steps that one turn may batch into a store job.
 const MAX_BATCH: usize = 256;
 
-/// The writes and effects that result from one input.
+/// The store writes, and the actions that follow them, that result from one input of a home.
 pub trait Step {
-    /// Whether it needs the store.
+    /// Whether the step reads or writes the store.
     fn has_writes(&self) -> bool;
 
-    /// Whether it needs the store for nothing but appends, which may run beside others.
+    /// Whether all store operations of the step are appends to the message log, which may run concurrently.
     fn only_appends(&self) -> bool;
 
-    /// Whether later inputs depend on the store's answer.
+    /// Whether later inputs depend on the store's result for this step, and so cannot join its batch.
     fn ends_batch(&self) -> bool;
 
-    /// Whether it sends a stanza, which later stanzas must not overtake.
+    /// Whether the step sends a stanza, which later stanzas must not overtake.
     fn sends(&self) -> bool;
 }
 
-/// The state of one home. `S` is its steps, `A` the store's answer to a job.
+/// Tracks the lifecycle and store jobs of one home. `S` is the type of its steps, `A` the store's result for a job.
 #[derive(Debug)]
 pub struct Scheduler<S, A> {
     phase: Phase<S, A>,
-    /// The entity must be opened before the next input: it never was, or memory may differ from the store.
+    /// The account or room must be loaded before the next input: it never was, or memory may differ from the store.
     pub is_stale: bool,
-    /// A later home has opened the entity. This one starts nothing more.
+    /// A newer home has opened the account or room in the store, so this home starts no more work.
     pub is_fenced: bool,
-    /// The routing table names another owner. This home finishes its jobs and starts nothing more.
+    /// The routing table names another node as the owner, so this home finishes its jobs and starts no more work.
     pub is_leaving: bool,
 }
 
@@ -72,24 +72,24 @@ pub enum NextAction<S> {
     Write(Vec<S>),
     /// Wait for the store.
     Wait,
-    /// Open the entity.
+    /// Load the account or room from the store.
     Open,
-    /// No job is running, and the queued inputs belong to another home.
+    /// Close the home: no job is running, and the queued inputs belong to the home's new owner.
     Leave,
-    /// There is nothing to do.
+    /// Do nothing: the home has no pending work.
     Rest,
 }
 
 /// A job that the store has finished.
 #[derive(Debug)]
 pub struct FinishedJob<S, A> {
-    /// Its steps.
+    /// The steps whose writes the job performed.
     pub steps: Vec<S>,
     /// The store's answer.
     pub answer: A,
     /// Earlier steps that need the store again.
     pub retries: Vec<S>,
-    /// Later steps that could not start beside it.
+    /// Later steps that had to wait for this job, and may start now.
     pub unblocked: Vec<S>,
 }
 
@@ -125,17 +125,18 @@ impl<S: Step, A> Default for Scheduler<S, A> {
 }
 
 impl<S: Step, A> Scheduler<S, A> {
-    /// Records that the store has begun to open the entity.
+    /// Records that the account or room is being loaded from the store.
     pub fn begin_opening(&mut self) {
         self.phase = Phase::Opening;
     }
 
-    /// Records that opening has succeeded or failed. The entity stays stale until the shell clears the flag.
+    /// Records that loading has succeeded or failed. The caller clears `is_stale` after a success.
     pub fn end_opening(&mut self) {
         self.phase = Phase::Idle;
     }
 
-    /// Begins a turn behind `steps`, which already wait for the store. Returns `None` if the store must answer first.
+    /// Begins a turn that continues `steps`, which already wait for the store. Returns `None` if the running jobs must
+    /// finish first.
     ///
     /// With `is_paused`, the turn admits no input.
     pub fn begin(&mut self, steps: Vec<S>, is_paused: bool) -> Option<Turn<S>> {
@@ -159,12 +160,12 @@ impl<S: Step, A> Scheduler<S, A> {
         }
     }
 
-    /// Whether the entity may handle another input in this turn.
+    /// Whether the home may handle another input in this turn.
     pub fn admits(&self, turn: &Turn<S>) -> bool {
         !turn.is_closed && !self.is_stale && turn.steps.len() < MAX_BATCH
     }
 
-    /// Ends a turn.
+    /// Ends a turn, and returns what the caller must do next.
     pub fn end(&mut self, turn: Turn<S>) -> NextAction<S> {
         if !turn.steps.is_empty() {
             let steps = match &mut self.phase {
@@ -184,7 +185,7 @@ impl<S: Step, A> Scheduler<S, A> {
         }
     }
 
-    /// Records a new store job for these steps. No other job starts beside an exclusive one.
+    /// Records a new store job for these steps. While an exclusive job runs, no other job starts.
     pub fn start_job(&mut self, number: u64, steps: Vec<S>, is_exclusive: bool) {
         if !matches!(self.phase, Phase::Writing(_)) {
             self.phase = Phase::Writing(Jobs::new());
@@ -213,18 +214,18 @@ impl<S: Step, A> Scheduler<S, A> {
         done
     }
 
-    /// Whether inputs may be handled beside the running jobs.
+    /// Whether the home may handle more inputs while its store jobs are still running.
     pub fn takes_more(&self) -> bool {
         let is_serving = !self.is_stale && !self.is_fenced && !self.is_leaving;
         is_serving && matches!(&self.phase, Phase::Writing(jobs) if jobs.has_room())
     }
 
-    /// Whether the store is opening the entity or running a job.
+    /// Whether the home is being loaded or has a store job running.
     pub fn is_busy(&self) -> bool {
         !matches!(self.phase, Phase::Idle)
     }
 
-    /// Whether the store is opening the entity.
+    /// Whether the account or room is being loaded from the store.
     pub fn is_opening(&self) -> bool {
         matches!(self.phase, Phase::Opening)
     }
@@ -242,7 +243,7 @@ impl<S: Step, A> Scheduler<S, A> {
 // === impl Turn ===
 
 impl<S: Step> Turn<S> {
-    /// A turn behind `steps` that admits no input: for the steps of a finished job.
+    /// Creates a turn that holds `steps` and admits no new input. Used to continue the steps of a finished job.
     pub fn closed(steps: Vec<S>) -> Self {
         Self {
             sends: steps.iter().any(S::sends),
@@ -257,12 +258,12 @@ impl<S: Step> Turn<S> {
         self.is_writing || !self.steps.is_empty()
     }
 
-    /// Whether such a step sends a stanza.
+    /// Whether a step that waits for the store will send a stanza.
     pub fn sends(&self) -> bool {
         self.sends
     }
 
-    /// Holds a step until the store has made its writes and all earlier ones.
+    /// Holds a step until its own writes and all earlier ones are durable.
     pub fn hold(&mut self, step: S) {
         self.sends = self.sends || step.sends();
         self.is_closed |= step.ends_batch();

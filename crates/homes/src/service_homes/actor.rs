@@ -19,16 +19,16 @@ use crate::{NextAction, Scheduler, Step, Turn};
 /// An unused home ends after one to two of these intervals without input.
 const IDLE_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The delay before an entity that could not be opened is tried again.
+/// The delay before the home retries loading a room or pubsub service from the store.
 const REOPEN_DELAY: Duration = Duration::from_secs(1);
 
-/// How often a closing entity is asked whether it is done.
+/// How often a closing room or pubsub service is polled until it has finished.
 const CLOSE_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Stanzas that may wait for a failed store. Further ones are dropped.
+/// Maximum stanzas that are deferred while the store is failing. Further ones are dropped.
 const MAX_DEFERRED: usize = 10_000;
 
-/// How long such a stanza holds its sender's credit.
+/// How long a stanza that is deferred by a store failure holds its sender's flow-control credit.
 const CREDIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 #[derive(Message)]
@@ -58,10 +58,10 @@ pub(super) struct HomeActor<E: Entity> {
     /// Stanzas that cannot be refused, and wait until the store works again.
     deferred: Vec<ServiceStanza>,
     output: Output<E>,
-    /// Messages received so far, and at the last idle check.
+    /// Actor messages received so far; the next field has the count at the last idle check.
     received: u64,
     received_at_check: u64,
-    /// The last attempt to open failed, and only a stanza or the timer starts the next.
+    /// The last load from the store failed. The next attempt waits for a stanza or for the retry timer.
     is_backing_off: bool,
     /// The actor stops once its output is sent.
     is_done: bool,
@@ -87,7 +87,7 @@ impl<E: Entity> HomeActor<E> {
         }
     }
 
-    /// Takes these steps, handles as much of the queue as the store allows, and sends the output.
+    /// Performs or holds `steps`, processes as much of the input queue as the store allows, and sends the output.
     fn work(&mut self, mut steps: Vec<E::Step>, context: &mut Context<Self>) {
         while !self.scheduler.is_busy() {
             self.scheduler.is_leaving = self.homes.is_elsewhere(&self.key);
@@ -153,7 +153,7 @@ impl<E: Entity> HomeActor<E> {
         }
     }
 
-    /// Sends the entity's stanzas and starts its tasks.
+    /// Sends the stanzas that the room or pubsub service has produced, and starts its background tasks.
     fn flush(&mut self, context: &mut Context<Self>) {
         for task in self.output.tasks.drain(..) {
             context.spawn(wrap_future(task).map(|event, actor: &mut Self, context| {
@@ -168,7 +168,7 @@ impl<E: Entity> HomeActor<E> {
             && let Some(mut passed) = self.homes.environment.inlet.pass(batch)
             && (&mut passed).now_or_never().is_none()
         {
-            // Backpressure: the entity sends nothing more until the recipients' homes have taken this.
+            // Backpressure: pause this actor until the recipients' homes have accepted the batch.
             context.wait(wrap_future(passed).map(|(), actor: &mut Self, cx| actor.flush(cx)));
         } else if std::mem::take(&mut self.is_done) {
             self.end(context);
@@ -200,7 +200,7 @@ impl<E: Entity> HomeActor<E> {
             let epoch = environment.nodes.map(|nodes| nodes.epoch(&key));
             let fence = match epoch {
                 None => Fence::NONE,
-                // Only the owner has an epoch.
+                // The routing table gives an epoch only to the owner node, so having none means being fenced.
                 Some(epoch) => Fence::at(epoch.ok_or(StoreError::Fenced)?),
             };
             let (handle, state) =
@@ -239,7 +239,7 @@ impl<E: Entity> HomeActor<E> {
         let span = causes.find_map(|cause| cause.permit.as_ref()?.span());
         let span = span.map(|span| span.child("store.write"));
         let job = entity.write(steps.iter_mut().map(|(step, _)| step).collect());
-        // One job at a time: the failure of one must not be overtaken by the success of the next.
+        // Run one job at a time, so that a later write cannot succeed after an earlier one has failed.
         self.scheduler.start_job(0, steps, true);
         context.spawn(wrap_future(job).map(|written, actor: &mut Self, context| {
             drop(span);
@@ -271,7 +271,8 @@ impl<E: Entity> HomeActor<E> {
         self.work(Vec::new(), context);
     }
 
-    /// Handles a store failure for these stanzas. Memory may be ahead of the store, so the entity is dropped.
+    /// Handles a store failure that affects these stanzas. Drops the in-memory room or pubsub service, because its
+    /// state may be ahead of the store.
     fn failed(&mut self, error: &StoreError, stanzas: Vec<ServiceStanza>) {
         (self.entity, self.scheduler.is_stale, self.is_backing_off) = (None, true, true);
         self.scheduler.is_fenced = *error == StoreError::Fenced;
@@ -298,7 +299,8 @@ impl<E: Entity> HomeActor<E> {
         }
     }
 
-    /// Returns the queued stanzas to their outboxes. Returns the steps that the entity needs before it can close.
+    /// Returns the queued stanzas to their senders' outboxes. The result is the steps that must run before the home
+    /// can close.
     fn leave(&mut self, context: &mut Context<Self>) -> Vec<E::Step> {
         let mut stanzas = std::mem::take(&mut self.deferred);
         let mut steps = Vec::new();
@@ -348,7 +350,8 @@ impl<E: Entity> HomeActor<E> {
         Vec::new()
     }
 
-    /// Works again after a delay, and opens the entity then if that has failed. Replaces an earlier timer.
+    /// Sets a timer that resumes processing, and reloads the room or pubsub service if loading had failed. Replaces an
+    /// earlier timer.
     fn retry_after(&mut self, delay: Duration, context: &mut Context<Self>) {
         let timer = context.run_later(delay, |actor, context| {
             actor.timer = None;
@@ -371,7 +374,7 @@ impl<E: Entity> HomeActor<E> {
         }
     }
 
-    /// Stops the actor, unless its mailbox holds more.
+    /// Stops the actor, unless its mailbox still holds unhandled messages.
     fn end(&mut self, context: &mut Context<Self>) {
         if self.homes.remove(&self.key, self.received) {
             for dropped in self.deferred.drain(..) {

@@ -15,53 +15,54 @@ use crate::Step;
 /// A store operation in progress.
 pub type StoreFuture<T> = BoxFuture<'static, Result<T, StoreError>>;
 
-/// An entity of a service, such as a room. It decides; its home queues, writes and sends.
+/// The state machine of a room or pubsub service. It makes the decisions; its home queues the inputs, writes to the
+/// store and sends the stanzas.
 ///
 /// An entity may change its memory before the write is durable: after a failed write it is dropped and opened again.
 pub trait Entity: Sized + Unpin + 'static {
-    /// State that all entities of the service share.
+    /// State that all rooms or pubsub domains of the service share.
     type Service: Send + Sync + 'static;
-    /// The result of one of its timers or tasks.
+    /// The value that one of the entity's timers or background tasks produces.
     type Event: Unpin + 'static;
-    /// The writes and effects of one input.
+    /// The store writes, and the actions that follow them, that result from one input.
     type Step: Step + Unpin + 'static;
-    /// The result of a write.
+    /// The store's result for a successful write.
     type Written: Unpin + 'static;
 
-    /// Its kind in the store.
+    /// The kind under which the store keeps this entity, such as a room.
     const KIND: rookery_storage::Entity;
-    /// The kinds of records that it is opened with.
+    /// The kinds of records that are loaded when the entity is opened.
     const RECORDS: &'static [&'static str];
-    /// Stanzas that may wait for one entity. Further senders get `remote-server-timeout`.
+    /// Maximum stanzas queued for one room or pubsub service. Further ones bounce with `remote-server-timeout`.
     const MAX_QUEUED: usize;
 
-    /// Waits until the former home has finished, before it is fenced.
+    /// Waits until the previous home of this address has finished its work. Called before that home is fenced.
     fn await_former_home(_: &Arc<Self::Service>, _: &BareJid) -> StoreFuture<()> {
         ready(Ok(())).boxed()
     }
 
-    /// Builds the entity from the store. The steps run before any input.
+    /// Builds the room or pubsub service from its stored state. The returned steps run before any input.
     fn open(
         service: Arc<Self::Service>,
         opened: OpenedEntity,
     ) -> StoreFuture<(Self, Vec<Self::Step>)>;
 
-    /// Handles a stanza.
+    /// Handles an inbound stanza, and returns the resulting writes and actions.
     fn handle(&mut self, arrived: &ServiceStanza) -> Self::Step;
 
     /// Handles the result of a timer or task.
     fn handle_event(&mut self, event: Self::Event) -> Vec<Self::Step>;
 
-    /// The members of the cluster have changed, and the home is still here.
+    /// Handles a change of cluster membership after which the home is still on this node.
     fn nodes_changed(&mut self, output: &mut Output<Self>);
 
     /// Starts the writes of these steps.
     fn write(&mut self, steps: Vec<&mut Self::Step>) -> StoreFuture<Self::Written>;
 
-    /// The writes of these steps are durable.
+    /// Called when the writes of these steps are durable, with the store's result.
     fn written(&mut self, steps: Vec<&mut Self::Step>, written: Self::Written);
 
-    /// Performs the effects of a step whose writes, and all earlier ones, are durable.
+    /// Performs the actions of a step, such as sending stanzas, once its writes and all earlier ones are durable.
     fn perform(
         &mut self,
         step: Self::Step,
@@ -69,7 +70,8 @@ pub trait Entity: Sized + Unpin + 'static {
         output: &mut Output<Self>,
     );
 
-    /// Answers a stanza that a store failure has prevented. Returns a stanza to handle when the store works again.
+    /// Answers a stanza that could not be handled because the store failed. May return a stanza to handle when the
+    /// store works again.
     fn refuse(
         service: &Self::Service,
         arrived: ServiceStanza,
@@ -77,7 +79,7 @@ pub trait Entity: Sized + Unpin + 'static {
         output: &mut Output<Self>,
     ) -> Option<ServiceStanza>;
 
-    /// Whether its home is needed while no input waits.
+    /// Whether the home must stay open while it has no queued input.
     fn usage(&self) -> Usage;
 
     /// Closes the entity after its home has moved or when the node stops. No write is pending. Called until it
@@ -90,44 +92,44 @@ pub trait Entity: Sized + Unpin + 'static {
     fn moved(self) {}
 }
 
-/// An entity's stored state and write handle.
+/// The stored state of a room or pubsub service that was just opened, and the handle for writing it.
 #[derive(Debug)]
 pub struct OpenedEntity {
-    /// Writes the entity.
+    /// The handle through which the room or pubsub service writes to the store.
     pub handle: Handle,
-    /// `None` if it does not exist.
+    /// The stored state; `None` if the room or pubsub service does not exist in the store.
     pub state: Option<AccountState>,
-    /// When opening began.
+    /// When the home began to load the stored state.
     pub began: Instant,
 }
 
-/// Whether the home of an entity is needed.
+/// Whether the home of a room or pubsub service is still needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Usage {
-    /// It stays open.
+    /// The home is in use and stays open.
     InUse,
-    /// It ends after a while without input.
+    /// The home is unused, and closes after a while without input.
     Idle,
-    /// The entity does not exist. Its home ends at once, because others may create it.
+    /// The room or pubsub service does not exist. Its home closes at once, because it may be created elsewhere.
     Missing,
 }
 
 /// The progress of [`Entity::close`].
 #[derive(Debug)]
 pub enum CloseProgress<S> {
-    /// These steps come first.
+    /// These steps must run before closing continues.
     Steps(Vec<S>),
-    /// Ask again in a moment.
+    /// Closing is not finished; the home polls again shortly.
     Wait,
-    /// The home may end.
+    /// Closing is finished, and the home may stop.
     Done,
 }
 
-/// An entity's outgoing stanzas and background tasks.
+/// The outgoing stanzas and background tasks of a room or pubsub service.
 pub struct Output<E: Entity> {
     /// Stanzas to send, in order.
     pub stanzas: Vec<Routed>,
-    /// The entity must be opened again before its next input.
+    /// The room or pubsub service must be reloaded from the store before its next input.
     pub is_stale: bool,
     pub(super) tasks: Vec<BoxFuture<'static, Option<E::Event>>>,
 }
@@ -135,12 +137,12 @@ pub struct Output<E: Entity> {
 // === impl Output ===
 
 impl<E: Entity> Output<E> {
-    /// Runs a task until it ends or the home does. Its result is an input of the entity.
+    /// Runs a background task, which is cancelled if the home stops. The task's result is handled as an event.
     pub fn spawn(&mut self, task: impl Future<Output = Option<E::Event>> + Send + 'static) {
         self.tasks.push(task.boxed());
     }
 
-    /// Sets a timer.
+    /// Sets a timer that delivers `event` to the room or pubsub service after `delay`.
     pub fn after(&mut self, delay: Duration, event: E::Event)
     where
         E::Event: Send,

@@ -29,15 +29,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The store, threads and routing that a running node provides to a service.
 #[derive(Clone, Debug)]
 pub struct Environment {
-    /// Where entities are stored.
+    /// The store and message log of rooms and pubsub services.
     pub entities: Entities,
-    /// Where their actors run. Without any, on the caller's arbiter.
+    /// The worker threads that run the homes' actors. If empty, they run on the caller's thread.
     pub arbiters: Vec<ArbiterHandle>,
-    /// Where their stanzas go.
+    /// The entry point through which the homes send their stanzas.
     pub inlet: Arc<dyn ServiceInlet>,
-    /// The other nodes, in a cluster.
+    /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn Nodes>>,
-    /// The clock.
+    /// The source of the current time.
     pub clock: Clock,
 }
 
@@ -50,12 +50,12 @@ pub struct ServiceHomes<E: Entity> {
 
 struct Entry<E: Entity> {
     address: Addr<HomeActor<E>>,
-    /// Messages sent to the actor. It does not end before it has received them all.
+    /// The number of messages sent to the actor, which does not stop before it has received them all.
     sent: u64,
 }
 
 impl<E: Entity> ServiceHomes<E> {
-    /// A service without homes.
+    /// Creates an empty set of homes. Each home starts when its first stanza arrives.
     pub fn new(environment: Environment) -> Arc<Self> {
         Arc::new(Self {
             environment,
@@ -79,7 +79,7 @@ impl<E: Entity> ServiceHomes<E> {
             .entry(key.clone())
             .or_insert_with(|| self.start(service, &key));
         if !entry.address.connected() {
-            // Its actor has panicked.
+            // The home's actor has panicked, so start a new one.
             *entry = self.start(service, &key);
         }
         entry
@@ -112,12 +112,12 @@ impl<E: Entity> ServiceHomes<E> {
         Entry { address, sent: 0 }
     }
 
-    /// Whether `key` has a home here.
+    /// Whether the room or pubsub domain `key` has a running home on this node.
     pub fn contains(&self, key: &BareJid) -> bool {
         self.homes.lock().contains_key(key)
     }
 
-    /// Has every home check whether it is still the owner.
+    /// Tells every home to check whether this node still owns it, after a membership change.
     pub fn nodes_changed(&self) {
         for entry in self.homes.lock().values_mut() {
             entry.sent += u64::from(entry.address.try_send(NodesChanged).is_ok());
@@ -148,7 +148,7 @@ impl<E: Entity> ServiceHomes<E> {
         nodes.is_some_and(|nodes| nodes.home(key).is_some())
     }
 
-    /// Removes a home, unless its mailbox holds more than the `received` messages.
+    /// Removes a home if its actor has `received` every message sent to it. Returns whether it was removed.
     fn remove(&self, key: &BareJid, received: u64) -> bool {
         let mut homes = self.homes.lock();
         let is_drained = homes.get(key).is_none_or(|entry| entry.sent == received);

@@ -1,7 +1,8 @@
 //! Routes stanzas to rooms, pubsub services, remote domains and components in a cluster.
 //!
-//! An outbox turns to the next owner when the former one has answered the recall and has settled or returned every
-//! stanza. So the effects of one sender's stanzas keep their order too, such as pubsub notifications.
+//! An outbox switches to the next owner node once the former one has answered the recall and has acknowledged or
+//! returned every stanza. So stanzas caused by one sender's stanzas, such as pubsub notifications, keep their order
+//! too.
 
 mod moving;
 mod receiving;
@@ -23,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::{Outbox, Returns};
 
-/// Idle outboxes are dropped only when there are more than this.
+/// Idle outboxes are dropped only once the router has at least this many outboxes.
 const MIN_ROUTES: usize = 1024;
 
 const NO_LOAD: Load = Load {
@@ -31,12 +32,12 @@ const NO_LOAD: Load = Load {
     bytes: 0,
 };
 
-/// Counts the stanzas that the router takes and passes on, and answers those that it cannot deliver.
+/// Counts the stanzas that the service router receives and forwards, and bounces those that it cannot deliver.
 pub trait Accounting: Send + Sync + fmt::Debug {
-    /// A stanza came from another node, or came back from one.
+    /// Counts a stanza that another node sent or returned to this node.
     fn received(&self, kind: Kind);
 
-    /// A stanza went to another node.
+    /// Counts a stanza that was forwarded to another node.
     fn forwarded(&self, kind: Kind);
 
     /// Sends an error to the sender of a stanza.
@@ -48,50 +49,51 @@ pub trait Accounting: Send + Sync + fmt::Debug {
 pub struct ServiceRouterDeps {
     /// The services of this node.
     pub services: Services,
-    /// The cluster.
+    /// The other nodes of the cluster.
     pub nodes: Arc<dyn Nodes>,
     /// Owns the task that watches moving outboxes.
     pub scope: TaskScope,
-    /// The clock.
+    /// The source of the current time.
     pub clock: Clock,
-    /// Stanzas that wait in outboxes.
+    /// Gauge of the stanzas that wait in outboxes.
     pub held: Gauge,
-    /// Stanzas that were refused because too many wait.
+    /// Counter of the stanzas that were refused because the outboxes were full.
     pub rejected: Counter,
 }
 
-/// The outboxes of this node for all keys other than accounts.
+/// Routes this node's stanzas to rooms, pubsub services, remote domains and components, with one outbox for each.
 pub struct ServiceRouter {
     parts: ServiceRouterDeps,
     accounting: OnceLock<Arc<dyn Accounting>>,
-    /// For stanzas that have no permit.
+    /// Issues permits for stanzas that have none, so that they can be counted as in flight.
     credit: Arc<Credit>,
-    /// Held while a stanza is handed on, which keeps the order. Services must not call the router from `deliver`.
+    /// Locked while a stanza is sent, which keeps stanzas in order. So services must not call the router from
+    /// `deliver`.
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     routes: HashMap<BareJid, Route>,
-    /// How many routes the last sweep left.
+    /// The number of routes that remained after idle ones were last dropped.
     swept: usize,
-    /// The keys whose outboxes are moving.
+    /// The addresses whose outboxes are waiting for a home to move.
     moving: BTreeSet<BareJid>,
-    /// How many stanzas wait in them.
+    /// The number of stanzas that wait in moving outboxes.
     held: usize,
-    /// Whether a task watches them.
+    /// Whether the task that polls moving outboxes is running.
     is_watched: bool,
-    /// The number of the last stanza for a local owner.
+    /// The sequence number of the last stanza that was sent to a home on this node.
     last_local: u64,
     returns: Returns,
-    /// Stanzas for that task to bounce.
+    /// Rejected stanzas that the polling task has yet to bounce.
     refused: Vec<RejectedStanza>,
 }
 
 #[derive(Debug)]
 struct Route {
     outbox: Outbox<HeldStanza>,
-    /// The stanzas that the owner has neither settled nor returned.
+    /// Counts the stanzas that the owner node has neither acknowledged nor returned.
     in_flight: InFlight,
 }
 
@@ -119,7 +121,7 @@ impl Route {
 // === impl ServiceRouter ===
 
 impl ServiceRouter {
-    /// A router that needs to be [opened](Self::open) before use.
+    /// Creates a router, which must be [opened](Self::open) before use.
     pub fn new(parts: ServiceRouterDeps) -> Arc<Self> {
         Arc::new(Self {
             parts,
@@ -134,10 +136,10 @@ impl ServiceRouter {
         self.accounting.get_or_init(|| accounting);
     }
 
-    /// Sends a stanza of this node to the owner of its recipient, or holds it while the owner changes.
+    /// Sends a stanza to the node that owns its recipient, or holds the stanza while the owner changes.
     ///
     /// # Errors
-    /// Gives the stanza back if there is no owner, or a queue is full.
+    /// Returns the stanza if the recipient is unreachable or a queue is full.
     pub fn send(self: &Arc<Self>, stanza: ServiceStanza) -> Result<(), Box<RejectedStanza>> {
         let Some(key) = self.key_of(&stanza) else {
             return self.parts.services.deliver(stanza);
@@ -153,7 +155,7 @@ impl ServiceRouter {
         !self.state.lock().moving.is_empty()
     }
 
-    /// The key of a stanza's recipient; `None` if any node can handle it.
+    /// The address under which the routing table lists a stanza's recipient; `None` if any node can handle the stanza.
     fn key_of(&self, stanza: &ServiceStanza) -> Option<BareJid> {
         let to = stanza.stanza.to.as_ref()?;
         match self.parts.services.placement(to) {
@@ -163,7 +165,8 @@ impl ServiceRouter {
         }
     }
 
-    /// The owner of a key. For a component that is connected nowhere it is this node, which refuses the stanza.
+    /// The node that owns `key`. For a component that is connected nowhere this is the local node, which refuses the
+    /// stanza.
     fn owner(&self, key: &BareJid) -> NodeId {
         let (nodes, jid): (_, &Jid) = (&self.parts.nodes, key.as_jid());
         let other = match self.parts.services.placement(jid) {

@@ -18,7 +18,8 @@ const MAX_HELD_BYTES: usize = 64 << 20;
 /// How long a stanza is held before it bounces. Longer than it takes to declare a frozen node dead.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// How long after it was read a stanza is still resent. This ends a search for an owner that returns everything.
+/// How long after it was read a stanza may still be resent. Without this limit, a stanza that every node returns
+/// would circulate forever.
 const RESEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often moving outboxes are polled.
@@ -29,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 impl HeldStanza {
     pub(super) fn new(mut stanza: ServiceStanza, since: Instant) -> Self {
         if stanza.stanza.kind.is_answer() {
-            // An answer has the permit of its cause, which may be a stanza that this outbox waits for.
+            // An IQ result or error carries the permit of the stanza that it answers. This outbox may be waiting for
+            // that stanza, so holding the permit could deadlock.
             stanza.permit = None;
         }
         Self { stanza, since }
@@ -63,7 +65,7 @@ impl ServiceRouter {
         Ok(())
     }
 
-    /// Asks the former owner of a key for what it has not started, unless that was done.
+    /// Asks the former owner of `key` to return its unprocessed stanzas, unless a recall was already sent.
     pub(super) fn recall(&self, state: &mut State, key: &BareJid) {
         let Some(Route { outbox, .. }) = state.routes.get_mut(key) else {
             return;
@@ -80,7 +82,7 @@ impl ServiceRouter {
         }
     }
 
-    /// Starts the task that ends moves, if one is needed.
+    /// Starts the task that polls moving outboxes and bounces rejected stanzas, if it is needed and not running.
     pub(super) fn watch(self: &Arc<Self>, state: &mut State) {
         if state.is_watched || state.moving.is_empty() && state.refused.is_empty() {
             return;
@@ -99,7 +101,7 @@ impl ServiceRouter {
         }
     }
 
-    /// Ends the moves that can end. Returns the stanzas to bounce, or `None` when there is nothing left to watch.
+    /// Resends the outboxes whose moves are complete. Returns the stanzas to bounce, or `None` if polling can stop.
     fn advance(&self) -> Option<Vec<RejectedStanza>> {
         let state = &mut *self.state.lock();
         let now = self.parts.clock.now();
@@ -107,7 +109,7 @@ impl ServiceRouter {
             let Some(route) = state.routes.get_mut(&key) else {
                 continue;
             };
-            // By then the former owner has delivered or bounced what it had started.
+            // After `RESEND_TIMEOUT` the former owner has delivered or bounced every stanza that it had started.
             let is_late = || {
                 route
                     .outbox

@@ -1,4 +1,4 @@
-//! Peer messages about services, and stanzas that come back from an owner.
+//! Handles peer messages for services, and stanzas that a former owner node returns.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl ServiceRouter {
         domain.is_some_and(|domain| self.parts.services.serves(domain))
     }
 
-    /// Handles the peer messages of a node that it [takes](Self::takes), in order.
+    /// Handles, in order, the peer messages from a node that are [for this router](Self::takes).
     pub async fn receive(self: &Arc<Self>, from: NodeId, messages: Vec<Envelope>) {
         let mut refused = Vec::new();
         for envelope in messages {
@@ -78,7 +78,8 @@ impl ServiceRouter {
         self.parts.services.deliver(stanza)
     }
 
-    /// Handles a stanza of a node of the previous version, which cannot take it back, and does not mark its notices.
+    /// Handles a stanza from a node of the previous version. Such a node cannot accept returned stanzas, and sends its
+    /// federation notices as ordinary stanzas.
     fn deliver_or_forward(
         self: &Arc<Self>,
         stanza: ServiceStanza,
@@ -102,7 +103,7 @@ impl ServiceRouter {
         services.deliver(stanza)
     }
 
-    /// A former owner returns stanzas, or answers a recall.
+    /// Handles the stanzas that a former owner node has returned, or its answer to a recall.
     fn take_back(self: &Arc<Self>, from: NodeId, returned: &ReturnedMessages) {
         let (state, key) = (&mut *self.state.lock(), &returned.key);
         for envelope in self.parts.nodes.take_back(from, &returned.unbegun) {
@@ -121,7 +122,7 @@ impl ServiceRouter {
         self.watch(state);
     }
 
-    /// A local service has not started these stanzas, and their home has moved.
+    /// Returns stanzas to their outboxes, because their recipient's home moved before a local service processed them.
     pub fn not_owner(self: &Arc<Self>, batch: Vec<ServiceStanza>) {
         let (state, own) = (&mut *self.state.lock(), self.parts.nodes.own());
         for mut stanza in batch {
@@ -150,8 +151,8 @@ impl ServiceRouter {
         self.watch(state);
     }
 
-    /// A node is down, and has not settled these peer messages. Requests bounce, because they may have been carried
-    /// out; the rest is resent.
+    /// Handles the peer messages that a node had not acknowledged when it went down. IQ requests bounce, because they
+    /// may have been executed; other stanzas are resent.
     pub fn node_down(self: &Arc<Self>, node: NodeId, unsettled: Vec<Envelope>) {
         let state = &mut *self.state.lock();
         state.returns.forget(node);
@@ -179,7 +180,7 @@ impl ServiceRouter {
         self.watch(state);
     }
 
-    /// Prepares a stanza that is no longer in flight to `owner` for the outbox of its key.
+    /// Stops counting a stanza as in flight to `owner`, and returns it with its route, ready to be held for resending.
     fn came_back<'a>(
         &self,
         state: &'a mut State,
