@@ -1,24 +1,24 @@
-//! Where a stanza goes, by its address alone (RFC 6120 §10.4, §10.5).
+//! Classifies the destination of a stanza by its address alone (RFC 6120 §10.4, §10.5).
 
 use std::sync::Arc;
 
 use rookery_extension::{Host, Hosts};
 use rookery_stanza::Jid;
 
-/// The kind of entity that an address belongs to.
+/// Whether an address belongs to a local account, a host, a component or a remote server.
 #[derive(Clone, Debug)]
 pub enum Destination {
-    /// An account of ours: `localpart@domainpart`, with or without a resourcepart (§10.5.3, §10.5.4).
+    /// A local account: `localpart@domainpart`, with or without a resourcepart (RFC 6120 §10.5.3, §10.5.4).
     Account,
-    /// A host of ours itself: `domainpart`, with or without a resourcepart (§10.5.1, §10.5.2).
+    /// A host of this server: `domainpart`, with or without a resourcepart (RFC 6120 §10.5.1, §10.5.2).
     Host(Arc<Host>),
-    /// A component of ours (XEP-0114): a specialized local service (§10.5).
+    /// A domain that a service of this server handles, such as a component (XEP-0114; RFC 6120 §10.5).
     Component,
-    /// Another server (§10.4).
+    /// A domain of another server (RFC 6120 §10.4).
     Remote,
 }
 
-/// Decides where a stanza for `to` goes.
+/// Classifies the address `to` as a local account, a host, a component or a remote server.
 pub fn decide(to: &Jid, hosts: &Hosts) -> Destination {
     match hosts.get(to.domain()) {
         None if hosts.is_component(to.domain()) => Destination::Component,

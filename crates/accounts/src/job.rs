@@ -31,16 +31,16 @@ pub struct Job {
     ask: Option<BoxFuture<'static, Outcome>>,
 }
 
-/// A request to read a page of owed rows.
+/// A request to read a page of stored messages that no client has confirmed.
 struct PageRead {
-    /// The page starts after this row.
+    /// The page starts after the message with this id.
     after: Option<RowId>,
 }
 
 // === impl Job ===
 
 impl Job {
-    /// Creates an empty job for a home with this epoch.
+    /// Creates an empty job for a home with this fencing epoch.
     pub(crate) fn new(account: BareJid, epoch: u64) -> Self {
         Self {
             account,
@@ -56,7 +56,7 @@ impl Job {
         }
     }
 
-    /// The job for the writes of these steps.
+    /// Builds the store job that performs the writes of these steps.
     pub fn of(account: &mut Account, steps: &mut PendingSteps) -> Self {
         let mut job = Self::new(account.jid().clone(), account.epoch());
         for (write, _) in steps.iter_mut().flat_map(|(step, _)| &mut step.writes) {
@@ -65,7 +65,7 @@ impl Job {
         job
     }
 
-    /// Adds a change. A batch has at most one roster change, one read and one feature request, at its end.
+    /// Adds a store operation. A job has at most one roster change, one read and one feature request, at its end.
     pub(crate) fn add(&mut self, change: &mut Change, writer: &mut LogWriter) {
         match change {
             Change::Roster(update) => self.roster = Some(update.clone()),
@@ -82,7 +82,7 @@ impl Job {
         }
     }
 
-    /// Takes the rows to append, if the job does nothing else and they are small.
+    /// Takes the messages to append, if they are small and the job does nothing else.
     pub fn take_small(&mut self) -> Option<Vec<NewRow>> {
         let appends_only = self.roster.is_none()
             && self.retractions.is_empty()
@@ -94,12 +94,12 @@ impl Job {
         (appends_only && is_small).then(|| std::mem::take(&mut self.append))
     }
 
-    /// Whether the job depends on which rows are owed.
+    /// Whether the job depends on which messages are confirmed, and so must wait for pending confirmation writes.
     pub fn reads(&self) -> bool {
         self.survey || self.awaits_confirmations || self.read.is_some()
     }
 
-    /// Runs the writes, waits for the confirmations that hold `confirming`, then runs the reads.
+    /// Runs the job's writes, waits for the confirmation writes that hold the lock `confirming`, then runs its reads.
     pub async fn run(self, entities: &Entities, confirming: Option<&RwLock<()>>) -> JobResults {
         let (store, log, fence) = (&*entities.store, &*entities.log, Fence::at(self.epoch));
         let roster = match self.roster {
@@ -143,7 +143,7 @@ impl Job {
 // === impl LogSummary ===
 
 impl LogSummary {
-    /// Reads the range of an account's archive and the headers of all owed rows.
+    /// Reads the range of an account's archive, and the headers of all stored messages that no client has confirmed.
     pub(crate) async fn read(log: &dyn MessageLog, account: &BareJid) -> Result<Self, StoreError> {
         let span = log.span(account).await?;
         let mut owed = Vec::new();
@@ -159,7 +159,7 @@ impl LogSummary {
     }
 }
 
-/// Opens an account, and reads how much it is owed.
+/// Loads an account from the store, with a summary of its stored messages that no client has confirmed.
 pub async fn open_account(
     entities: &Entities,
     account: &BareJid,
@@ -177,7 +177,7 @@ pub async fn open_account(
     Ok((opening, owed_summary))
 }
 
-/// Reads the size of the owed rows and, if they fit one page, which have readable content.
+/// Reads the total size of the unconfirmed messages and, if they fit one page, which of them have readable content.
 async fn read_owed_summary(
     log: &dyn MessageLog,
     account: &BareJid,

@@ -1,4 +1,4 @@
-//! Values that an account reports, and its shard counts.
+//! Metric labels that an account reports and its shard counts.
 
 use rookery_stanza::payload::client_state::ClientState;
 use rookery_telemetry::label;
@@ -12,11 +12,11 @@ label! {
         Component = "component",
         /// Stored for an offline account.
         Offline = "offline",
-        /// Posted to the home of its recipient on another node, which takes responsibility for it.
+        /// Forwarded to the recipient's home on another node, which takes responsibility for the stanza.
         Node = "node",
-        /// Returned with an error.
+        /// Returned to the sender with an error.
         Bounced = "bounced",
-        /// Ignored, as a standard demands or allows.
+        /// Dropped silently, as a standard requires or allows.
         Dropped = "dropped_policy",
     }
 }

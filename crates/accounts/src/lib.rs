@@ -4,7 +4,7 @@
 //!
 //! * [`Account`] turns an [`Input`] into a [`Step`]: writes, and the [`Effect`]s that wait for them;
 //! * [`Home`] queues the inputs, and runs the account on the scheduler of `rookery_homes`;
-//! * [`Job`] makes the writes of a batch of steps.
+//! * [`Job`] performs the store writes of a batch of steps.
 //!
 //! This crate has no actors and sends nothing itself. `rookery_shards` runs it, and moves homes between nodes.
 

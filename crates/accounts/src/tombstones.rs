@@ -9,14 +9,14 @@ use rookery_storage::message_log::{
 
 use crate::account::Append;
 
-/// How many messages with the same id are examined. The target is among the latest, unless a sender keeps reusing
-/// ids.
+/// How many archived messages with the retracted id are examined. The target is among the latest, unless a sender
+/// keeps reusing ids.
 const MAX_CANDIDATES: usize = 16;
 
 /// How many later messages are searched for corrections of the retracted one.
 const MAX_LATER_MESSAGES: usize = 100;
 
-/// A retraction that is being appended to the log of an account.
+/// A message retraction (XEP-0424) that is being appended to an account's message log.
 pub(super) struct Retraction {
     message: Stanza,
     with: Jid,
@@ -28,7 +28,7 @@ pub(super) struct Retraction {
 // === impl Retraction ===
 
 impl Retraction {
-    /// The retraction in `append`, if it is one.
+    /// Returns the retraction if the appended message is one.
     pub(super) fn in_append(append: &Append) -> Option<Self> {
         let (message, with, received) = append.parts();
         let of = Origin::of(&retracts(message)?.id);
@@ -40,7 +40,7 @@ impl Retraction {
         })
     }
 
-    /// Replaces the retracted message in the log of `account` with a tombstone. On failure the message stays.
+    /// Replaces the retracted message in the archive of `account` with a tombstone. On failure the message stays.
     pub(super) async fn carry_out(self, log: &dyn MessageLog, account: &BareJid) {
         if let Err(error) = self.try_apply(log, account).await {
             tracing::warn!(%account, %error, "retracted message is still in the archive: cannot replace it with a tombstone");
@@ -85,7 +85,7 @@ impl Retraction {
         Ok(())
     }
 
-    /// Replaces a row with a tombstone if the retraction applies to it. Returns whether it did.
+    /// Replaces an archived message with a tombstone if the retraction applies to it. Returns whether it did.
     async fn replace(
         &self,
         row: Row,
@@ -101,7 +101,7 @@ impl Retraction {
         log.replace(account, id, payload.into()).await
     }
 
-    /// The tombstone for a row, if the retraction applies to it.
+    /// Builds the tombstone for an archived message, if the retraction applies to it.
     fn tombstone(&self, row: Row) -> Option<Stanza> {
         let original = Stanza::parse_again(row.payload).ok()?;
         tombstone(&original, &self.message, self.received)

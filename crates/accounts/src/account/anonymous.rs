@@ -23,15 +23,15 @@ const AFFILIATION_FIELDS: [&str; 2] = ["muc#roomconfig_roomadmins", "muc#roomcon
 impl Account {
     /// Whether this is an anonymous login that may not federate.
     ///
-    /// The last messages of a session can arrive after its account was unloaded, so any account of an anonymous host
-    /// that is not in the store counts.
+    /// Any account of an anonymous host that is not in the store counts as anonymous, because the last messages of a
+    /// session can arrive after its account was unloaded.
     fn is_confined(&self, cx: &Context<'_>) -> bool {
         !self.is_stored()
             && self.jid.local().is_some()
             && (self.host(cx)).is_some_and(|host| host.anonymous && !host.anonymous_federation)
     }
 
-    /// The error for a stanza of the client that would reach another server.
+    /// The error for a client's stanza, if the login is anonymous and the stanza would reach another server.
     pub(super) fn federation_error(
         &self,
         stanza: &Stanza,

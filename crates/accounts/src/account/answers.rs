@@ -1,4 +1,4 @@
-//! The store's results for the changes of one job.
+//! The store's results for the operations of one job.
 
 use std::collections::VecDeque;
 
@@ -19,14 +19,14 @@ pub struct JobResults {
     /// Results of the feature data updates, in order.
     pub data: VecDeque<Result<DataWritten, StoreError>>,
     pub(crate) outcome: Option<Box<Outcome>>,
-    /// The epoch of the log, if it rejected an append from another epoch.
+    /// The message log's current epoch, if the log rejected an append because a newer home has opened it.
     pub fenced: Option<u64>,
     /// The account in memory may differ from the store.
     pub(crate) uncertain: bool,
 }
 
 impl JobResults {
-    /// The result of a job whose outcome is unknown.
+    /// Creates the results of a job that failed or timed out, so that its writes may or may not have been made.
     pub fn none() -> Self {
         Self {
             uncertain: true,
@@ -34,7 +34,7 @@ impl JobResults {
         }
     }
 
-    /// The result of a job that only appended rows.
+    /// Creates the results of a job that only appended messages to the message log.
     pub fn appended(rows: Vec<Appended>) -> Self {
         let fenced = rows.iter().find_map(|row| match row {
             Appended::Fenced { epoch } => Some(*epoch),
@@ -49,7 +49,8 @@ impl JobResults {
         }
     }
 
-    /// Takes the result for a change. Call it in the order of the changes. A change without a result has failed.
+    /// Takes the result of a store operation. Call this in the order of the operations; one without a result has
+    /// failed.
     pub(crate) fn next(&mut self, change: &Change) -> StoreResult {
         match change {
             Change::Roster(_) => match self.roster.take() {

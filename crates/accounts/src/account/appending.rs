@@ -1,12 +1,12 @@
-//! Appends messages to the account's log, and releases their effects once the row is durable.
+//! Appends messages to the account's message log, and delivers or forwards them once they are durable.
 //!
 //! An inbound message is durable before a client gets it. Its recipients are chosen before the write, and later
 //! stanzas queue behind it, so every client sees the messages in log order.
 //!
-//! An outbound message is forwarded to the recipient's home at once, so that one sync covers the rows of both
-//! accounts. The sender is acknowledged when both are durable. Forwarding waits for the sender's row in three cases:
-//! the recipient is a component, which has no log; other clients of the sender get carbons, which a reply must not
-//! overtake; or the node is in a cluster, where another home may have to redo the work.
+//! An outbound message is forwarded to the recipient's home at once, so that one sync covers the log entries of both
+//! accounts. The sender is acknowledged when both are durable. Forwarding waits for the sender's entry in three cases:
+//! the recipient is a component, which has no message log; other clients of the sender get carbons, which a reply must
+//! not overtake; or the node is in a cluster, where another home may have to redo the work.
 
 use bytes::Bytes;
 use rookery_archive::{Push, Side, Treatment};
@@ -21,13 +21,13 @@ use super::session::Session;
 use super::{Account, Context, Existence, Input, durable};
 use crate::labels::Outcome;
 
-/// A message to append to the account's log, with the action that follows.
+/// A message to append to the account's message log, with the action to take once it is durable.
 #[derive(Debug)]
 pub(crate) struct Append {
     /// The message, without the account's stanza id.
     stanza: Stanza,
     ingress: IngressId,
-    /// When it was received, in unix milliseconds.
+    /// When the server received the message, in unix milliseconds.
     received: u64,
     /// The other party of the conversation.
     with: Jid,
@@ -36,7 +36,7 @@ pub(crate) struct Append {
     plan: AfterAppend,
 }
 
-/// The action to take when the row is durable.
+/// The action to take once an appended message is durable.
 #[derive(Debug)]
 enum AfterAppend {
     /// Forward the message, which this session sent, to its recipient.
@@ -47,12 +47,12 @@ enum AfterAppend {
     HandTo(Vec<SessionId>),
 }
 
-/// Generates the ids of the messages that the account sends (see [`IngressId`]).
+/// Generates the deduplication ids of the messages that the account sends (see [`IngressId`]).
 #[derive(Debug)]
 pub struct IngressIds {
     session: u64,
     count: u64,
-    /// The id of the current message, if it already has one.
+    /// The deduplication id of the message that is being handled, if it arrived with one.
     pub(super) given: Option<IngressId>,
 }
 
@@ -68,12 +68,12 @@ impl IngressIds {
         }
     }
 
-    /// The prefix, which identifies this home.
+    /// The random prefix of all generated ids, which also identifies this home.
     pub(super) fn home(&self) -> u64 {
         self.session
     }
 
-    /// Returns the current message's id if it has one, or else a new id.
+    /// Returns the deduplication id that the current message arrived with, or else generates a new one.
     pub fn mint(&mut self) -> IngressId {
         if let Some(given) = self.given.take() {
             return given;
@@ -89,7 +89,7 @@ impl IngressIds {
 // === impl Append ===
 
 impl Append {
-    /// The message for the log.
+    /// Serialises the message as a new entry for the message log.
     pub(crate) fn to_message(&self) -> NewMessage {
         NewMessage {
             ingress: self.ingress,
@@ -101,7 +101,8 @@ impl Append {
         }
     }
 
-    /// Whether this is a new message, although `row` has the same content.
+    /// Whether this message is distinct from the stored message `row`, which has the same content. The time between
+    /// the two decides.
     pub(crate) fn is_new_beside(&self, row: RowId) -> bool {
         let since = self.received.saturating_sub(row.time());
         !self.ingress.is_repeat_after(since)
@@ -112,7 +113,7 @@ impl Append {
         (&self.stanza, &self.with, self.received)
     }
 
-    /// The number of messages in flight until the row is durable.
+    /// The number of messages (0 or 1) that this append adds to the in-flight gauge until it is durable.
     pub(super) fn messages(&self) -> i64 {
         match self.plan {
             AfterAppend::Tell => 0,
@@ -120,22 +121,24 @@ impl Append {
         }
     }
 
-    /// Whether the message goes to another account when its row is durable.
+    /// Whether the message is forwarded to another account once it is durable.
     pub(super) fn sends(&self) -> bool {
         matches!(self.plan, AfterAppend::PassOn(_))
     }
 
-    /// Handles a fenced append: the message has had no effect here, and the new home redoes it. The ingress id
-    /// deduplicates an inbound message that was there before.
+    /// Handles an append that the message log rejected because a newer home has opened it.
+    ///
+    /// The message has had no effect here, so the new home redoes it. The deduplication id keeps an inbound message
+    /// from being stored twice.
     pub(super) fn fenced(self, step: &mut Step) {
         if let AfterAppend::Tell = self.plan {
-            // This is the only node now, and it has just learned the log's epoch, so retry.
+            // This is the only node, so no other home exists. It has just adopted the log's epoch, so retry.
             return step.append_row(self);
         }
         let out = step.now();
         let input = match (self.plan, &self.stanza.from) {
             (AfterAppend::PassOn(id), Some(from)) => {
-                // The message will be counted as accepted again.
+                // Count the message as forwarded, because redoing it counts it as accepted a second time.
                 out.settled(self.stanza.kind, Outcome::Node);
                 let jid = from.clone();
                 Input::Sent {
@@ -187,7 +190,7 @@ impl Account {
         }
     }
 
-    /// Forwards a message to another entity, and archives it if it qualifies.
+    /// Forwards a client's message to another address, and archives it for the sender if it qualifies.
     pub(super) fn message_sent(
         &mut self,
         session: SessionId,
@@ -230,7 +233,8 @@ impl Account {
         }
     }
 
-    /// Handles an inbound message for these sessions, or with none, for offline storage.
+    /// Stores and delivers an inbound message for the sessions in `to`. If `to` is empty, the message is stored
+    /// offline.
     pub(super) fn message_for(
         &mut self,
         to: Vec<SessionId>,
@@ -246,8 +250,8 @@ impl Account {
             }
             return self.hand_over(&to, stanza, treatment, cx, step);
         }
-        // Where the conversation is archived, a message that may be delivered later needs a row to keep its order
-        // (RFC 6120 §10.1).
+        // In an archived conversation, store every message that might be delivered late, so that it keeps its order
+        // among the archived ones (RFC 6120 §10.1).
         let has_place = || treatment.owed && self.archives(&stanza, Side::Recipient, cx);
         if !treatment.archived && !self.must_persist(&to, cx) && !has_place() {
             return self.hand_over(&to, stanza, treatment, cx, step);
@@ -259,7 +263,7 @@ impl Account {
             if !treatment.archived {
                 return step.now().bounce(stanza, full()); // XEP-0160 §3, step 3
             }
-            // Clients find it in the archive, after the earlier offline messages.
+            // The message is only archived. Clients find it there, after the earlier offline messages.
         }
         let routed = (treatment.owed && has_room).then(|| self.resources(&to));
         let Some(purpose) = Purpose::of(treatment.archived, routed) else {
@@ -286,8 +290,8 @@ impl Account {
         self.owed.has_room(message.size(), limit)
     }
 
-    /// Whether an unarchived message must be durable before delivery: its sender may get an acknowledgement, no
-    /// recipient is active, or older rows must be delivered first.
+    /// Whether an unarchived message must be stored before delivery: its sender may get an acknowledgement, no
+    /// recipient is active, or older stored messages must be delivered first.
     fn must_persist(&self, to: &[SessionId], cx: &Context<'_>) -> bool {
         let is_there = |id: &SessionId| {
             let session = self.sessions.get(*id);
@@ -304,11 +308,11 @@ impl Account {
         named.map(str::to_owned).collect()
     }
 
-    /// Whether this home has already delivered a duplicate row, which happens when another node resends a federated
-    /// message.
+    /// Whether this home has already delivered the stored message that `append` duplicates. This happens when another
+    /// node resends a federated message.
     ///
-    /// Other rows do not count: a crashed home may not have delivered them, and a row whose write timed out has not
-    /// reached all clients.
+    /// Only messages that this home delivered live count. A crashed home may not have delivered its messages, and a
+    /// message whose write timed out has not reached all clients.
     pub(super) fn has_handed(&self, append: &Append, row: RowId) -> bool {
         let row = Some(row);
         let is_from_others = append.ingress.is_of_content();
@@ -316,14 +320,14 @@ impl Account {
         matches!(append.plan, AfterAppend::HandTo(_)) && is_from_others && was_here
     }
 
-    /// Appends, under a new id, a distinct message that has the same content as an earlier one.
+    /// Appends a message again under a new deduplication id, because it only has the same content as an earlier one.
     pub(super) fn append_anew(&mut self, mut append: Append, step: &mut Step) {
         append.ingress = self.ingress.mint();
         step.append_row(append);
     }
 
-    /// Continues with a message whose row is durable. `is_repeat`: the row existed, and the message was resent after
-    /// a crash.
+    /// Delivers or forwards a message that has become durable. `is_repeat` means that the message was already stored,
+    /// and was resent after a crash.
     pub(super) fn appended(
         &mut self,
         append: Append,
@@ -375,7 +379,8 @@ impl Account {
                 };
                 step.now().settled(stanza.kind, outcome);
                 if purpose.is_owed() && !self.sessions.have(row) {
-                    // Its recipient sessions have ended meanwhile.
+                    // The recipient sessions have ended meanwhile. The session that gets the message instead needs no
+                    // carbon.
                     gets_it.extend(self.next_offline_recipient());
                 }
                 self.copy_received((&own, copy), treatment, &gets_it, cx, step.now());

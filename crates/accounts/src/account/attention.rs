@@ -1,4 +1,5 @@
-//! Decides whether a user is attending a client, so that other devices need no push notification (XEP-0357).
+//! Decides whether the user is *attending* (actively using) a client, so that other devices need no push notification
+//! (XEP-0357).
 //!
 //! Some clients report this (XEP-0352). Most desktop clients do not, and stay connected while the user is gone, so
 //! they count as attended only for a while after the user has written. A client that is `away` or `xa` is never
@@ -15,12 +16,12 @@ use super::{Account, Context};
 /// Payloads that show user activity. Clients send others, such as receipts, automatically.
 const ACTIVITY_ELEMENTS: [&str; 4] = ["body", "encrypted", "composing", "displayed"];
 
-/// The evidence that a user is attending a client.
+/// The evidence that the user is actively using a client.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Attention {
     /// The client has reported `inactive` once, so it is trusted to report every change.
     pub(super) reports_state: bool,
-    /// Until when the client counts as attended, in unix milliseconds.
+    /// Until when the user counts as active on the client, in unix milliseconds.
     until: u64,
 }
 
@@ -38,7 +39,7 @@ impl Attention {
 // === impl Session ===
 
 impl Session {
-    /// Whether the user is attending this session's client.
+    /// Whether the user is actively using this session's client, and so sees its messages.
     pub(super) fn is_attended(&self, cx: &Context<'_>) -> bool {
         let Attention {
             reports_state,
@@ -49,7 +50,7 @@ impl Session {
         is_seen && self.is_active() && !self.is_away()
     }
 
-    /// Whether its presence is `away` or `xa` (RFC 6121 §4.7.2.1).
+    /// Whether the session's presence is `away` or `xa` (RFC 6121 §4.7.2.1).
     fn is_away(&self) -> bool {
         let presence = self.presence.as_ref().map(|presence| &presence.stanza);
         let show = presence.and_then(|stanza| stanza.child("show", ns::CLIENT).ok().flatten());
@@ -70,7 +71,8 @@ impl Account {
         }
     }
 
-    /// Marks rows that an attended client has confirmed as seen, so that they cause no push notification.
+    /// Marks confirmed messages as seen if the user is actively using that client, so that they cause no push
+    /// notification.
     pub(super) fn read_by(&mut self, id: SessionId, rows: &[RowId], cx: &Context<'_>) {
         if self.owed.unseen.is_empty() {
             return;

@@ -1,10 +1,11 @@
-//! Delivers the backlog of a session from the account's log, page by page (XEP-0160; XEP-0198 §4).
+//! Delivers a session's backlog of stored messages from the message log, page by page (XEP-0160; XEP-0198 §4).
 //!
-//! Each session has its own position in the log. While it is behind, new messages are only appended and delivered in
-//! their turn. It thus gets messages to its full and bare JID in log order, as one recipient (RFC 6120 §10.1).
+//! Each session has its own position in the message log. While a session is behind, new messages are only appended,
+//! and are delivered after the older ones. The session thus gets messages to its full and bare JID in log order, as
+//! one recipient (RFC 6120 §10.1).
 //!
-//! Offline messages, the rows that no session has, go to one session at a time: the first that accepts messages,
-//! preferring one with a connection.
+//! Offline messages (stored messages that no session has) go to one session at a time: the first that accepts
+//! messages, preferring one with a connection.
 
 use std::collections::BTreeMap;
 
@@ -17,58 +18,60 @@ use super::session::Session;
 use super::unlogged::UnloggedQueue;
 use super::{Account, Context, Existence, durable};
 
-/// Rows in one page.
+/// The number of stored messages that are read from the message log at once.
 pub(crate) const PAGE_ROWS: usize = 64;
 
-/// Bytes delivered at once. A larger page is read in several parts.
+/// Maximum bytes of stored messages delivered to a session at once. A larger page is read in several parts.
 const PAGE_BYTES: usize = 256 * 1024;
 
-/// New rows that may queue for a session while it is behind. Beyond that it is closed as a slow consumer.
+/// Maximum new messages that may queue behind a session's backlog. Beyond that the session is closed as too slow.
 const MAX_BACKLOG_ROWS: usize = 10_000;
 
-/// The position and pending messages of a session that is behind in the log.
+/// The read position and pending messages of a session that has not caught up with the message log.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
-    /// The last row that was read for it.
+    /// The id of the last stored message that was read for the session.
     pub(super) after: Option<RowId>,
-    /// The last row that was delivered to it.
+    /// The id of the last stored message that was delivered to the session.
     pub(super) handed: Option<RowId>,
-    /// Rows routed to it while behind, each with whether another session's client has confirmed it. They go to no
-    /// other session, and stay owed until this one has them.
+    /// Stored messages routed to the session while it is behind, each with whether another client has confirmed it.
+    ///
+    /// They go to no other session, and stay unconfirmed in the message log until this session has them.
     pub(super) own: BTreeMap<RowId, bool>,
-    /// Messages that arrived meanwhile and are not in the log.
+    /// Messages that arrived while the session was behind, and that are not stored in the message log.
     pub(super) unlogged: UnloggedQueue,
-    /// The session has registered with this home, so unclaimed rows routed to its full JID are for it.
+    /// The session was bound at an earlier home and has registered with this one. So it also gets the stored messages
+    /// that the earlier home routed to its full JID.
     pub(super) has_registered: bool,
 }
 
 // === impl Session ===
 
 impl Session {
-    /// Whether older rows must still be delivered to this session.
+    /// Whether older stored messages must still be delivered to this session.
     pub(super) fn is_behind(&self) -> bool {
         self.backlog.is_some()
     }
 
-    /// Whether this row was or will be delivered to it.
+    /// Whether this stored message was delivered to the session, or waits in its backlog.
     pub(super) fn has(&self, row: RowId) -> bool {
         let backlog = self.backlog.as_ref();
         self.unconfirmed.contains(row) || backlog.is_some_and(|it| it.own.contains_key(&row))
     }
 
-    /// The unconfirmed rows that were or will be delivered to it.
+    /// The ids of the unconfirmed stored messages that were delivered to the session or wait in its backlog.
     pub(super) fn handed(&self) -> impl Iterator<Item = RowId> {
         let own = self.backlog.iter().flat_map(|it| it.own.keys().copied());
         self.unconfirmed.iter().chain(own)
     }
 
-    /// Whether it is closing and will return rows, which other sessions must get first.
+    /// Whether the session is closing with unconfirmed messages, which other sessions must get before later ones.
     fn is_leaving(&self) -> bool {
         let own = self.backlog.as_ref().map_or(0, |backlog| backlog.own.len());
         self.is_held() && self.unconfirmed.len() + own > 0
     }
 
-    /// Whether its client has confirmed the previous pages, so that the next may be sent.
+    /// Whether the session's client has confirmed the previous pages, so that the next page may be sent.
     fn is_ready(&self) -> bool {
         let has_read = |last: RowId| !self.unconfirmed.reaches(last);
         let backlog = self.backlog.as_ref();
@@ -76,20 +79,20 @@ impl Session {
         backlog.is_some_and(|backlog| backlog.handed.is_none_or(has_read))
     }
 
-    /// Stops deliveries from the log until the session continues.
+    /// Stops delivering stored messages to the session while it moves to another node.
     pub(super) fn suspend(&mut self) {
         self.suspended = true;
         self.backlog.get_or_insert_default();
     }
 
-    /// Rescans the owed rows from the start for a session that has registered.
+    /// Restarts the scan of unconfirmed stored messages from the beginning, for a session that has just registered.
     pub(super) fn restart_scan(&mut self) {
         let backlog = self.backlog.get_or_insert_default();
         (backlog.after, backlog.has_registered) = (None, true);
     }
 
-    /// Queues a row in the backlog if the session is behind, and returns whether it did. `None` if the backlog is
-    /// full.
+    /// Queues a stored message in the backlog if the session is behind, and returns whether it did. `None` if the
+    /// backlog is full.
     pub(super) fn await_turn(&mut self, row: RowId) -> Option<bool> {
         let Some(backlog) = self.backlog.as_mut().filter(|_| self.held.is_none()) else {
             return Some(false);
@@ -102,13 +105,14 @@ impl Session {
         })
     }
 
-    /// Delivers an owed row unless the session is closing. Returns whether the session has the row now.
+    /// Delivers a stored message that the client must confirm, unless the session is closing. Returns whether the
+    /// session has the message now.
     pub(super) fn hand(&mut self, stanza: Stanza, row: RowId, step: &mut Step) -> bool {
         if self.is_held() {
             return false;
         }
         if !self.unconfirmed.add(row) {
-            // A duplicate, resent after its sender's home crashed.
+            // The session already has this message, which was resent after its sender's home crashed.
             return true;
         }
         if let Some(backlog) = &mut self.backlog {
@@ -127,7 +131,8 @@ impl Session {
 // === impl Account ===
 
 impl Account {
-    /// Reads the next page for a session that is behind. Called after every input; only one page is read at a time.
+    /// Starts to read the next page of stored messages for a session that is behind. Called after every input; only
+    /// one page is read at a time.
     pub(super) fn read_next_page(&mut self, step: &mut Step) {
         if !self.is_any_behind() {
             return;
@@ -178,7 +183,7 @@ impl Account {
         };
         session.backlog.get_or_insert_default().after = None;
         (self.owed.offline_recipient, self.owed.left) = (next, false);
-        // A page that is being read for it would skip earlier rows.
+        // Discard a page that is being read for this session, because it would skip earlier offline messages.
         self.owed.is_outdated |= self.owed.reading == next;
     }
 
@@ -207,8 +212,8 @@ impl Account {
         sessions.any(|session| session.follows(ns::FLEXIBLE_OFFLINE))
     }
 
-    /// Stops sending offline messages to a session. A suspended session keeps its backlog, as does one that has
-    /// registered and may have more rows in the log.
+    /// Stops sending offline messages to a session. The session keeps its backlog if it is suspended, or if it has
+    /// registered from an earlier home and so may have more messages in the message log.
     fn clear_offline_recipient(&mut self, offline_recipient: SessionId) {
         (self.owed.offline_recipient, self.owed.left) = (None, true);
         if let Some(session) = self.sessions.get_mut(offline_recipient) {
@@ -221,7 +226,7 @@ impl Account {
         }
     }
 
-    /// Delivers a page that was read from the log.
+    /// Delivers a page of stored messages to the session for which it was read.
     pub(super) fn page(&mut self, rows: Vec<Row>, cx: &Context<'_>, step: &mut Step) {
         let Some(session) = self.owed.reading.take() else {
             return;
@@ -247,7 +252,7 @@ impl Account {
         self.read_next_page(step);
     }
 
-    /// Delivers a row if it was routed to the session, or if it is an offline message that the session receives.
+    /// Delivers a stored message if it was routed to the session, or if it is an offline message for that session.
     fn pass_row(&mut self, id: SessionId, row: Row, cx: &Context<'_>, step: &mut Step) {
         let is_left = self.is_missing(id, &row);
         let Some(session) = self.sessions.get_mut(id) else {
@@ -266,13 +271,14 @@ impl Account {
             self.hand_again(id, row, cx, step);
         }
         if own == Some(true) {
-            // Another client has confirmed it, and would get it again if this session ended.
+            // Another client has already confirmed the message. Confirm it in the message log now, or that client
+            // would get it again if this session ended.
             self.confirmed(vec![row_id], step);
         }
     }
 
-    /// Whether this session gets a row that this home did not route to it: one that a former home routed to it, or an
-    /// offline message that no other session has or expects.
+    /// Whether this session gets a stored message that this home did not route to it: one that a former home routed to
+    /// the session, or an offline message that no other session has or expects.
     fn is_missing(&self, id: SessionId, row: &Row) -> bool {
         let routed = row.purpose.routed().unwrap_or_default();
         let is_routed = |session: &Session| {
@@ -291,7 +297,7 @@ impl Account {
         }
     }
 
-    /// Delivers a row from the log, with a delay stamp.
+    /// Parses a message from the message log and delivers it with a delay stamp (XEP-0203).
     fn hand_again(&mut self, session: SessionId, row: Row, cx: &Context<'_>, step: &mut Step) {
         let (id, received) = (row.id, row.received);
         let stanza = match durable::read(row.payload) {
@@ -330,13 +336,13 @@ impl Account {
         }
     }
 
-    /// Handles a failed read. The account's next input retries it.
+    /// Handles a failed read of stored messages. The account's next input retries the read.
     pub(super) fn page_failed(&mut self) {
         (self.owed.reading, self.owed.is_outdated) = (None, false);
     }
 
-    /// Marks a confirmed row in all backlogs, and returns whether any has it. It stays owed until those are
-    /// delivered.
+    /// Marks a message as confirmed in every backlog that has it, and returns whether any does. If so, the message
+    /// stays unconfirmed in the message log until those sessions have it too.
     pub(super) fn is_still_to_come(&mut self, row: RowId) -> bool {
         let backlogs = self
             .sessions
@@ -349,8 +355,8 @@ impl Account {
         is_to_come
     }
 
-    /// Takes the rows that one client has confirmed and a suspended session still expects. A leaving home confirms
-    /// them, because the next home would not know.
+    /// Takes the ids of stored messages that one client has confirmed and a suspended session still expects. A home
+    /// that moves must persist these confirmations, because the next home would not know of them.
     pub fn take_had(&mut self) -> Vec<RowId> {
         let mut rows = Vec::new();
         for session in self.sessions.iter_mut().filter(|it| it.suspended) {
@@ -363,7 +369,8 @@ impl Account {
         rows
     }
 
-    /// Drops the backlog of an ended session. Its rows stay owed unless another client has confirmed them.
+    /// Drops the backlog of an ended session. Its messages become offline messages unless another client confirmed
+    /// them.
     pub(super) fn leave_backlog(&mut self, ended: &mut Session, step: &mut Step) {
         if self.owed.offline_recipient == Some(ended.key.id) {
             self.clear_offline_recipient(ended.key.id);
@@ -371,7 +378,8 @@ impl Account {
         let Some(mut backlog) = ended.backlog.take() else {
             return;
         };
-        // Rows routed to its full JID before it registered were reserved for it, and are offline messages now.
+        // Messages that an earlier home routed to the session's full JID were reserved for it, and are offline
+        // messages now.
         self.owed.left |= backlog.has_registered;
         backlog.own.retain(|row, had| {
             if !*had {
@@ -388,7 +396,7 @@ fn takes(session: &Session) -> bool {
     session.takes_messages() && !session.is_held() && !session.suspended
 }
 
-/// Confirms the rows of a finished backlog that another client has received.
+/// Persists the confirmation of those messages in a finished backlog that another client has received.
 fn confirm_had(own: BTreeMap<RowId, bool>, step: &mut Step) {
     let had = own.into_iter().filter(|(_, had)| *had);
     let had: Vec<RowId> = had.map(|(row, _)| row).collect();

@@ -16,7 +16,7 @@ pub(super) struct PendingBind {
 }
 
 impl Account {
-    /// Handles a bind request (§7.6, §7.7).
+    /// Handles a request to bind a resource (RFC 6120 §7.6, §7.7).
     pub(super) fn bind(&mut self, bind: Bind, cx: &Context<'_>, step: &mut Step) {
         let (session, terms) = (bind.session, bind.terms);
         // The request may be a duplicate, resent after a home crashed.
@@ -33,7 +33,7 @@ impl Account {
             Ok((jid, None)) => self.admit(session, jid, terms, cx, step),
             Ok((jid, Some(old))) => {
                 self.displace(old, Close::Conflict, out);
-                // Of two that wait for the same resource, the later one gets it.
+                // If two bind requests wait for the same resource, the later one wins and the earlier gets `conflict`.
                 while let Some(at) = self.pending.iter().position(|pending| pending.jid == jid) {
                     let earlier = self.pending.swap_remove(at);
                     let error = Box::new(Condition::Conflict.into());
@@ -68,7 +68,7 @@ impl Account {
                 .with_resource(random)
                 .map_err(|_| Condition::InternalServerError)
         };
-        // §7.7.2.1: of zero length, or against the rules of RFC 7622.
+        // RFC 6120 §7.7.2.1: a resource that is empty or invalid under RFC 7622 gets `bad-request`.
         let jid = match bind.resource.as_deref() {
             None => random(&bind.random)?,
             Some(resource) => self
@@ -77,8 +77,8 @@ impl Account {
                 .map_err(|_| Condition::BadRequest)?,
         };
         let old = self.sessions.at(&jid);
-        // A returning client always gets its resource back. §7.7.2.2 protects only a connected client: a detached one
-        // loses nothing but the chance to resume.
+        // A returning client always gets its resource back. RFC 6120 §7.7.2.2 protects only a connected client: a
+        // detached session loses nothing but the chance to resume.
         let gives_way = old.is_some_and(|old| {
             old.is_detached() || (old.client.is_some() && old.client == bind.terms.client)
         });
@@ -132,7 +132,7 @@ impl Account {
         }
     }
 
-    /// Ends the sessions of a client, except `but`.
+    /// Closes all sessions of a client, except the session `but`.
     pub(super) fn end_client(
         &mut self,
         client: ClientId,
@@ -149,7 +149,7 @@ impl Account {
         }
     }
 
-    /// Ends all sessions but the one with this address, and refuses logins that have none yet.
+    /// Closes all sessions except the one with the JID `but`, and refuses logins that have not bound a resource yet.
     pub(super) fn end_others(&mut self, but: Option<&Jid>, reason: Close, out: &mut Effects) {
         let others = self.sessions.iter();
         let others = others.filter(|session| Some(&session.key.jid) != but);
@@ -174,7 +174,8 @@ impl Account {
         out.push(Effect::Close(old, reason));
     }
 
-    /// Stops choosing a session, for offline messages for example, while its end is queued behind other inputs.
+    /// Stops delivering to a session whose unbind is still queued behind other inputs, so that it is not chosen for
+    /// offline messages, for example.
     pub fn expect_end(&mut self, id: SessionId) {
         if let Some(session) = self.sessions.get_mut(id) {
             session.hold();
@@ -224,8 +225,8 @@ impl Account {
         }
     }
 
-    /// Handles a batch that a session rejected. The session gets nothing more, and the batch is held until it
-    /// unbinds, so that its queued stanzas are rerouted first.
+    /// Handles a batch that a session rejected. The session gets nothing more. The batch is held until the session
+    /// unbinds, so that the older stanzas in the session's queue are rerouted first.
     pub(super) fn refused(
         &mut self,
         id: SessionId,

@@ -13,7 +13,7 @@ use super::effect::Effects;
 use super::session::Session;
 use super::{Account, Context};
 
-/// How many copied messages are remembered, so that errors about them are copied too (§6.1).
+/// How many messages sent as carbons are remembered, so that errors about them are copied too (XEP-0280 §6.1).
 pub(super) const MAX_COPIED_MESSAGES: usize = 64;
 
 impl Account {
@@ -24,7 +24,7 @@ impl Account {
             .any(|session| session.follows(ns::CARBONS))
     }
 
-    /// Whether another client than this one has enabled carbons.
+    /// Whether any session other than `sender` has enabled carbons.
     pub(super) fn has_other_readers(&self, sender: SessionId) -> bool {
         let mut others = self.sessions.iter().filter(|it| it.key.id != sender);
         others.any(|session| session.follows(ns::CARBONS))

@@ -1,4 +1,4 @@
-//! Delivers messages to sessions, immediately or once their rows are durable.
+//! Delivers messages to sessions, either immediately or once they are durable in the message log.
 
 use rookery_archive::{Content, Push, Treatment};
 use rookery_delivery::{Custody, RejectReason, SessionId};
@@ -35,7 +35,7 @@ impl Account {
         let Some((last, others)) = to.split_last() else {
             return self.bounce_or_drop(stanza, step.now());
         };
-        // A room message concerns one session only, which reports it if it has no connection.
+        // A room message is for one session only, and that session reports it for push if it loses its connection.
         let is_unseen = treatment.push != Push::No
             && stanza.kind != Kind::Message(MessageType::Groupchat)
             && self.is_unseen(to, cx);
@@ -54,8 +54,8 @@ impl Account {
         }
     }
 
-    /// Whether all recipient sessions are connected but unattended. A detached session reports its pending messages
-    /// itself.
+    /// Whether all recipient sessions are connected, but the user is using none of their clients. A detached session
+    /// does not count, because it reports its pending messages itself.
     fn is_unseen(&self, by: &[SessionId], cx: &Context<'_>) -> bool {
         let mut sessions = by.iter().filter_map(|id| self.sessions.get(*id));
         sessions.all(|session| !session.is_detached() && !session.is_attended(cx))
@@ -77,8 +77,8 @@ impl Account {
         out.ignore(&stanza);
     }
 
-    /// Adds the row id as the account's stanza id (XEP-0359 §3). On a host with archives an unarchived message gets
-    /// none, because clients query the archive by id (XEP-0313 §3.5).
+    /// Adds a message's id in the message log as its stanza id (XEP-0359 §3). On a host with archives an unarchived
+    /// message gets none, because clients would look the id up in the archive (XEP-0313 §3.5).
     pub(super) fn with_id(
         &self,
         mut message: Stanza,
@@ -92,8 +92,8 @@ impl Account {
         message
     }
 
-    /// Delivers an owed row to those of these sessions that still exist. A session that is behind gets it in its
-    /// turn.
+    /// Delivers a stored message that needs confirmation to those sessions in `to` that still exist. A session that is
+    /// behind gets the message after its backlog.
     pub(super) fn hand_row(
         &mut self,
         to: &[SessionId],
@@ -124,8 +124,8 @@ impl Account {
         outcome
     }
 
-    /// Delivers a row that was appended before, if the log still owes it: a client may have confirmed it since.
-    /// Returns the sessions that have it or may get it.
+    /// Delivers a resent message from the message log, where it was stored before, unless a client has confirmed it
+    /// since. Returns the sessions that have the message or may get it.
     pub(super) fn hand_from_log(&mut self, row: RowId, step: &mut Step) -> Vec<SessionId> {
         self.not_confirmed(row);
         self.read_next_page(step);
@@ -136,7 +136,7 @@ impl Account {
         sessions.map(|session| session.key.id).collect()
     }
 
-    /// Delivers an archived row that is not owed to those of these sessions that still exist.
+    /// Delivers an archived message that needs no confirmation to those sessions in `to` that still exist.
     pub(super) fn hand_archived(
         &mut self,
         to: &[SessionId],

@@ -21,7 +21,7 @@ impl Account {
         step: &mut Step,
     ) {
         let Some(session) = self.sessions.get_mut(id) else {
-            // The session was unbound, and its rows are offline messages now.
+            // The session was unbound, and its unconfirmed messages are offline messages now.
             return;
         };
         self.owed.allow_renotify(session);
@@ -29,7 +29,7 @@ impl Account {
         step.now().push(Effect::State(id, session.state()));
         let messages = waiting.into_iter().filter_map(|delivery| {
             let row = delivery.custody.row();
-            // Another client may have confirmed it in the meantime, or got it too.
+            // The message needs no push notification if another client has received or confirmed it meanwhile.
             let waits = match row {
                 Some(row) => self.sessions.have(row) || self.owed.unseen.contains(&row),
                 None if delivery.stanza.kind == Kind::Message(MessageType::Groupchat) => {
@@ -54,7 +54,7 @@ impl Account {
         }
     }
 
-    /// Whether a room message is from another occupant, and no attended client of the account is in that room.
+    /// Whether a room message is from another occupant, and the user is not actively using any client in that room.
     fn is_unseen_in_room(&self, message: &Stanza, cx: &Context<'_>) -> bool {
         let Some(from) = &message.from else {
             return false;
@@ -65,7 +65,8 @@ impl Account {
         })
     }
 
-    /// Whether an unlogged message that is worth keeping has reached no attended client.
+    /// Whether an unstored message would qualify for offline storage, and has reached no client that the user is
+    /// actively using.
     fn is_only_with(&self, id: SessionId, message: &Stanza, cx: &Context<'_>) -> bool {
         let to_bare = message.to.as_ref().is_some_and(Jid::is_bare);
         let session = self.sessions.get(id).filter(|_| to_bare);

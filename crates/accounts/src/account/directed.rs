@@ -12,8 +12,8 @@ use rookery_storage::{DataUpdate, DataWrite, Datum};
 use super::effect::{Change, Step, Write};
 use super::{Account, Context, LostSession};
 
-/// The kind of these records. Each is empty, and named by the resource and the recipient with a line feed between
-/// them.
+/// The store's record kind for directed presence. Each record has an empty value, and is named by the session's
+/// resource and the recipient's JID, separated by a line feed.
 pub(crate) const DIRECTED: &str = "directed_presence";
 
 /// Pairs of a session's full JID and a recipient of its directed presence. A pair may be out of date.
@@ -114,7 +114,7 @@ impl Account {
         step.write(Write::new(Change::Data(DataUpdate {
             account: self.jid.clone(),
             writes,
-            // A session has a limit for its recipients.
+            // No quota is needed here, because the number of a session's recipients is already limited.
             limit: u64::MAX,
         })));
     }

@@ -9,31 +9,31 @@ use super::effect::{Change, Effects, Step, Write};
 use super::log_summary::LogSummary;
 use super::{Account, Context};
 
-/// The store's result for one change.
+/// The store's result for one operation of an account.
 #[derive(Debug)]
 pub(crate) enum StoreResult {
-    /// It is durable.
+    /// The write is durable.
     Done,
-    /// The message is durable, and this is the id of its row.
+    /// The message is durable in the message log under this id.
     At(RowId),
-    /// The message is a duplicate of this row.
+    /// The message is a duplicate of the stored message with this id.
     Again(RowId),
-    /// There is no room, or no such account.
+    /// The store refused the write, because a quota is exceeded or the account does not exist.
     Refused,
     /// Another node is the home of the account by now. Nothing was appended.
     Fenced,
     /// The store failed, and the change may or may not have been made.
     Failed,
-    /// The rows that were asked for.
+    /// The requested page of stored messages.
     Page(Vec<Row>),
-    /// A summary of the log.
+    /// The requested summary of the account's message log.
     Surveyed(Box<LogSummary>),
     /// The outcome of a feature's own store access.
     Outcome(Box<Outcome>),
 }
 
 impl Account {
-    /// Takes the store's answer to a write, and adds what is to be done now.
+    /// Applies the store's result for one operation, and adds the resulting actions to `step`.
     pub(crate) fn stored(
         &mut self,
         write: Write,
@@ -90,7 +90,7 @@ impl Account {
 }
 
 impl Account {
-    /// Returns the effects of a step when the store is unavailable, treating each write as failed.
+    /// Treats every write of a step as failed because the store is unavailable, and returns the resulting actions.
     pub(crate) fn not_stored(&mut self, asked: Step, cx: &Context<'_>) -> Effects {
         let mut step = Step {
             effects: asked.effects,
@@ -107,7 +107,7 @@ impl Account {
 }
 
 impl Step {
-    /// Adds effects at the end.
+    /// Adds actions to the end of the step, after all its writes so far.
     pub fn append(&mut self, mut effects: Effects) {
         self.now().0.append(&mut effects.0);
     }

@@ -1,4 +1,4 @@
-//! The output of an account: effects, store writes, and the steps that order them.
+//! The output of an account: actions for its shard (*effects*), store writes, and the steps that order them.
 
 use std::fmt;
 
@@ -23,29 +23,30 @@ pub type IqResult = Result<Option<Element>, StanzaError>;
 pub enum Effect {
     /// Deliver a stanza to a session of the account.
     Deliver(SessionId, Delivery),
-    /// Send this to the account in its `to`.
+    /// Send a stanza to the address in its `to`.
     Route(Stanza),
     /// Forward the account's message to its recipient, with an id for deduplication.
     PassOn(Stanza, IngressId),
-    /// Send this session's presence to a service, which may have to tell it from a later session with the same JID.
+    /// Send a session's presence to a service, with the session id, so that the service can distinguish the session
+    /// from a later one with the same JID.
     Introduce(Stanza, SessionId),
-    /// Send this to each of these addresses.
+    /// Send one stanza to each of several addresses.
     FanOut {
         /// The stanza; its `to` is replaced.
         stanza: Stanza,
-        /// The accounts.
+        /// The recipients of the stanza.
         to: Vec<Jid>,
     },
-    /// Ask these accounts for their presence.
+    /// Send a presence probe to several accounts.
     Probe {
-        /// The resource that asks.
+        /// The full JID of the resource that sends the probe.
         from: Jid,
-        /// The accounts.
+        /// The accounts to probe.
         to: Vec<Jid>,
     },
     /// Bounce a message to a nonexistent account, if its sender may learn that (RFC 6121 §8.5.1).
     Unknown(Stanza),
-    /// Return this to its sender with an error.
+    /// Return a stanza to its sender with an error.
     Bounce(Stanza, Box<StanzaError>),
     /// Bounce a stanza to the session that sent it, bypassing the inbound filters.
     Return(SessionId, Stanza, Box<StanzaError>),
@@ -53,54 +54,54 @@ pub enum Effect {
     Later(Box<Stanza>, BoxFuture<'static, IqResult>),
     /// Send results to the session that sent this request, then answer it.
     Results(Box<Stanza>, ResultStream),
-    /// Count a message as accepted.
+    /// Count a message as accepted in the metrics.
     Accepted,
-    /// Count a stanza of this kind as settled.
+    /// Count a stanza of this kind in the metrics as delivered, stored, bounced or dropped.
     Settled(Kind, Counted),
-    /// A stored message could not be read.
+    /// Count a stored message as lost, because it could not be parsed.
     Unreadable,
-    /// The archive of the sender has no copy of this message.
+    /// Count a message that was forwarded, but could not be written to its sender's archive.
     Uncopied(Stanza),
-    /// Mark these rows as no longer owed.
+    /// Record in the message log that a client has received the messages with these ids.
     Confirm(Vec<RowId>),
     /// Count a refusal caused by this limit.
     Limited(Limit),
-    /// Answer a request to bind.
+    /// Answer a session's request to bind a resource.
     Bound(SessionId, Result<BoundResource, Box<StanzaError>>),
     /// Redo this input ahead of the queue, on whichever node is the account's home by then.
     Again(Box<Input>),
     /// Ask a session to end.
     Close(SessionId, Close),
-    /// Ask all sessions of the account to end, and read its data again.
+    /// Ask all sessions of the account to end, and reload the account from the store.
     End(Close),
-    /// Refuse to bind for clients that have already authenticated.
+    /// Revoke the logins of the account's clients that have authenticated but not yet bound a resource.
     Revoke,
     /// Start the session's deadline to unbind.
     Expire(SessionId),
-    /// The session has changed its state.
+    /// Record that a session has become active, inactive or detached.
     State(SessionId, SessionState),
-    /// Deliver nothing more to the session until it continues.
+    /// Confirm to a moving session that it gets no more deliveries until it resumes.
     Suspended(SessionId),
-    /// The session is no longer bound.
+    /// Remove a session that is no longer bound, and free its resource.
     Forget(SessionId),
     /// The account got its first session (`true`) or lost its last (`false`).
     Online(bool),
 }
 
-/// Effects, in order.
+/// An ordered list of actions that an account requests from its shard.
 #[derive(Debug, Default)]
 pub struct Effects(pub Vec<Effect>);
 
-/// A store operation, with the effects for each possible result.
+/// A store operation, with the actions to perform for each possible result.
 #[derive(Debug)]
 pub struct Write {
-    /// The operation.
+    /// The store operation to run.
     pub(crate) change: Change,
-    /// When it is durable.
+    /// The actions to perform once the write is durable.
     pub then: Effects,
-    /// When the store has no room or no such account.
+    /// The actions to perform if the store refuses the write: a quota is exceeded, or the account does not exist.
     pub refused: Effects,
-    /// When the store failed.
+    /// The actions to perform if the store fails.
     pub failed: Effects,
 }
 
@@ -109,39 +110,40 @@ pub struct Write {
 pub(crate) enum Change {
     /// Change the roster.
     Roster(RosterUpdate),
-    /// Change records of features.
+    /// Update the records that features keep for the account.
     Data(DataUpdate),
     /// Run a feature's store access for a request.
     Ask(FeatureRequest),
-    /// Append a message to the account's log.
+    /// Append a message to the account's message log.
     Append(Box<Append>),
-    /// Read rows that are owed, those after this one.
+    /// Read a page of stored messages that no client has confirmed, starting after this id.
     Read(Option<RowId>),
-    /// Wait until all earlier confirmations are persisted.
+    /// Wait until all earlier delivery confirmations are persisted.
     AwaitConfirmations,
-    /// Summarise the log for a session that has just bound.
+    /// Summarise the message log for a session that has just bound.
     Survey(SessionKey),
-    /// Summarise the log for a request about offline messages.
+    /// Summarise the message log for a request about offline messages (XEP-0013).
     Offline(OfflineRequest),
 }
 
 /// An IQ request whose handler needs the store.
 pub(crate) struct FeatureRequest {
-    /// The request.
+    /// The IQ request to answer.
     pub(crate) request: Box<Stanza>,
     /// The handler's future; taken when the job starts.
     pub(crate) outcome: Option<BoxFuture<'static, Outcome>>,
 }
 
-/// The result of one input: immediate effects, then writes, each with the effects that must wait for it.
+/// The result of one input of an account: immediate actions, then store writes, each with the actions that wait for
+/// it.
 #[derive(Debug, Default)]
 pub struct Step {
-    /// The effects that wait for none of this step's writes.
+    /// The actions that wait for none of this step's writes.
     pub effects: Effects,
-    /// The writes in order, each with the effects that follow it.
+    /// The store writes in order, each with the actions that follow it.
     pub writes: Vec<(Write, Effects)>,
-    /// The message that caused a step without writes. If an earlier append is fenced, the next home handles both, in
-    /// order.
+    /// A copy of the message that caused this step, if the step has no writes. If an earlier append is fenced, the
+    /// next home redoes that append and then this message, which keeps their order.
     pub(crate) redo: Option<Box<Input>>,
 }
 
@@ -166,7 +168,7 @@ impl Effects {
         self.push(Effect::Bound(id, Ok(BoundResource { jid, archive })));
     }
 
-    /// Whether any effect sends a stanza to another entity.
+    /// Whether any of the actions sends a stanza to another address.
     fn send(&self) -> bool {
         self.0.iter().any(Effect::sends)
     }
@@ -176,7 +178,7 @@ impl Effects {
         self.push(Effect::Bounce(stanza, Box::new(error.into())));
     }
 
-    /// Returns a stanza to its sender, since it is beyond a limit.
+    /// Bounces a stanza with `resource-constraint` because it exceeds `limit`, and counts the refusal.
     pub(crate) fn over_limit(&mut self, limit: Limit, stanza: Stanza) {
         self.push(Effect::Limited(limit));
         self.bounce(stanza, Condition::ResourceConstraint);
@@ -206,7 +208,7 @@ impl Effects {
 // === impl Write ===
 
 impl Write {
-    /// A change without follow-up effects.
+    /// Creates a write with no follow-up actions.
     pub(crate) fn new(change: Change) -> Self {
         Self {
             change,
@@ -225,7 +227,7 @@ impl Write {
         write.or_bounce(request, Condition::ResourceConstraint)
     }
 
-    /// The effects for when the write failed or was never started.
+    /// Returns the actions to perform if the write failed or was never started.
     pub fn into_failed(self) -> Effects {
         let mut failed = self.failed;
         if let Change::Append(append) = self.change {
@@ -245,7 +247,7 @@ impl Write {
 // === impl Change ===
 
 impl Change {
-    /// The number of messages in flight until the change is made.
+    /// The number of messages that count as in flight until this store operation is done.
     pub(crate) fn messages(&self) -> i64 {
         match self {
             Self::Append(append) => append.messages(),
@@ -253,7 +255,7 @@ impl Change {
         }
     }
 
-    /// Whether later inputs depend on its result.
+    /// Whether later inputs depend on the result of this store operation.
     fn is_depended_on(&self) -> bool {
         matches!(
             self,
@@ -265,7 +267,7 @@ impl Change {
 // === impl Step ===
 
 impl Step {
-    /// The list for the next effect, which runs after all writes added so far.
+    /// The list to which the next action is added. Its actions run after all writes that the step has so far.
     pub fn now(&mut self) -> &mut Effects {
         match self.writes.last_mut() {
             Some((_, after)) => after,
@@ -273,7 +275,7 @@ impl Step {
         }
     }
 
-    /// Adds a write.
+    /// Adds a store write. Actions that are added afterwards wait for it.
     pub fn write(&mut self, write: Write) {
         self.writes.push((write, Effects::default()));
     }
@@ -305,12 +307,12 @@ impl rookery_homes::Step for Step {
 }
 
 impl Effect {
-    /// Whether this effect redoes an input.
+    /// Whether this action redoes an input.
     pub(crate) fn is_again(&self) -> bool {
         matches!(self, Self::Again(_))
     }
 
-    /// Whether this effect sends a stanza to another entity.
+    /// Whether this action sends a stanza to another address.
     pub(crate) fn sends(&self) -> bool {
         matches!(
             self,
@@ -326,7 +328,7 @@ impl Effect {
         )
     }
 
-    /// The number of messages in flight until this effect is performed.
+    /// The number of messages that count as in flight until this action is performed.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Accepted => -1,
@@ -343,7 +345,7 @@ impl Effect {
 }
 
 impl Step {
-    /// The number of messages in flight until this step is performed.
+    /// The number of messages that count as in flight until this step is performed.
     pub fn messages(&self) -> i64 {
         let of = |effects: &Effects| effects.0.iter().map(Effect::messages).sum::<i64>();
         let written = |(write, after): &(Write, Effects)| write.change.messages() + of(after);
@@ -377,12 +379,12 @@ impl fmt::Debug for Effect {
                 .finish(),
             Self::Route(stanza) => f.debug_tuple("Route").field(stanza).finish(),
             Self::PassOn(stanza, ingress) => f
-                .debug_tuple("PassOn")
+                .debug_tuple("Forward")
                 .field(stanza)
                 .field(ingress)
                 .finish(),
             Self::Introduce(stanza, session) => f
-                .debug_tuple("Introduce")
+                .debug_tuple("SendSessionPresence")
                 .field(stanza)
                 .field(session)
                 .finish(),
@@ -396,7 +398,7 @@ impl fmt::Debug for Effect {
                 .field("from", from)
                 .field("to", to)
                 .finish(),
-            Self::Unknown(message) => f.debug_tuple("Unknown").field(message).finish(),
+            Self::Unknown(message) => f.debug_tuple("BounceUnknownAccount").field(message).finish(),
             Self::Bounce(stanza, error) => {
                 f.debug_tuple("Bounce").field(stanza).field(error).finish()
             }
@@ -406,18 +408,18 @@ impl fmt::Debug for Effect {
                 .field(stanza)
                 .field(error)
                 .finish(),
-            Self::Later(request, _) => f.debug_tuple("Later").field(request).finish(),
+            Self::Later(request, _) => f.debug_tuple("AnswerLater").field(request).finish(),
             Self::Results(request, _) => f.debug_tuple("Results").field(request).finish(),
             Self::Accepted => f.write_str("Accepted"),
             Self::Settled(kind, outcome) => {
                 f.debug_tuple("Settled").field(kind).field(outcome).finish()
             }
             Self::Unreadable => f.write_str("Unreadable"),
-            Self::Uncopied(stanza) => f.debug_tuple("Uncopied").field(stanza).finish(),
+            Self::Uncopied(stanza) => f.debug_tuple("ArchiveCopyLost").field(stanza).finish(),
             Self::Confirm(rows) => f.debug_tuple("Confirm").field(rows).finish(),
             Self::Limited(limit) => f.debug_tuple("Limited").field(limit).finish(),
             Self::Bound(session, jid) => f.debug_tuple("Bound").field(session).field(jid).finish(),
-            Self::Again(input) => f.debug_tuple("Again").field(input).finish(),
+            Self::Again(input) => f.debug_tuple("Redo").field(input).finish(),
             Self::Close(session, why) => f.debug_tuple("Close").field(session).field(why).finish(),
             Self::End(why) => f.debug_tuple("End").field(why).finish(),
             Self::Revoke => f.write_str("Revoke"),

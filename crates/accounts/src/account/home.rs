@@ -1,4 +1,4 @@
-//! An account on the [`Scheduler`]: which input comes next, and which effects may pass a pending write.
+//! Runs an account on the [`Scheduler`]: picks the next input, and decides which actions may overtake a pending write.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -11,10 +11,10 @@ use super::effect::{Effect, Effects, Step};
 use super::subscription::removed_contacts;
 use super::{Account, Cause, Context, Input, InputQueue, JobResults, OwedSummary, QueuedInput};
 
-/// Steps that wait for the store, with their causes.
+/// Steps that wait for the store, each with the origin of the input that caused it.
 pub type PendingSteps = Vec<(Step, Cause)>;
 
-/// A turn of an account.
+/// A batch of an account's inputs that are handled together.
 pub type Turn = rookery_homes::Turn<(Step, Cause)>;
 /// The shard's next action after a turn.
 pub type NextAction = rookery_homes::NextAction<(Step, Cause)>;
@@ -24,11 +24,11 @@ pub type FinishedJob = rookery_homes::FinishedJob<(Step, Cause), JobResults>;
 /// An account with its queued inputs and pending writes.
 #[derive(Debug)]
 pub struct Home {
-    /// The state machine.
+    /// The account's state machine.
     pub account: Account,
-    /// The inputs that it has not handled yet.
+    /// The inputs that the account has not handled yet.
     pub waiting: InputQueue,
-    /// Its lifecycle and pending writes.
+    /// Tracks the home's lifecycle and pending store writes.
     pub scheduler: Scheduler<(Step, Cause), JobResults>,
 }
 
@@ -39,7 +39,7 @@ pub struct AccountPanic;
 /// The work that follows a finished store job.
 #[derive(Debug)]
 pub struct Continuation {
-    /// The steps that follow from the answer.
+    /// The steps that follow from the store's results.
     pub steps: PendingSteps,
     /// A turn with the steps that need the store again. The writes of `steps` go after them.
     pub turn: Turn,
@@ -50,7 +50,7 @@ pub struct Continuation {
 // === impl Home ===
 
 impl Home {
-    /// Creates a home that must load its account first. A host has no account and loads nothing.
+    /// Creates a home that must load its account first. The home of a host's own domain has nothing to load.
     pub fn new(mut account: Account) -> Self {
         let is_host = account.jid().local().is_none();
         if is_host {
@@ -79,15 +79,17 @@ impl Home {
         self.account.load(stored);
         self.account.set_owed(owed_summary);
         if self.account.needs_offline_scan() {
-            // Sessions catch up first. Otherwise the next message would reach them through the log, marked as delayed.
+            // Queue an empty registration, which makes the sessions catch up with the message log first. Otherwise the
+            // next live message would reach them through the log, marked as delayed.
             let nobody_new = Input::Registered(Vec::new());
             self.waiting.push_front((nobody_new, Cause::default()));
         }
         self.scheduler.is_stale = false;
     }
 
-    /// Handles a failed load. Returns the refused inputs, and the effects of the others, handled with the state in
-    /// memory. The next input retries the load.
+    /// Handles a failed load of the account. The next input retries the load.
+    ///
+    /// Returns the inputs to refuse, and the actions of the other inputs, which are handled with the state in memory.
     pub fn not_loaded(&mut self, cx: &Context<'_>) -> (Vec<QueuedInput>, Vec<(Effects, Cause)>) {
         let waiting = self.waiting.take().into_iter();
         let is_refused = |(input, _): &QueuedInput| {
@@ -97,7 +99,7 @@ impl Home {
         let mut handled = Vec::new();
         for (input, cause) in left {
             if !cx.is_only_home && !self.account.is_loaded() {
-                // Keep it until the account's sessions are known.
+                // Keep the input queued until the account's sessions are known.
                 self.waiting.push_back((input, cause));
                 continue;
             }
@@ -140,8 +142,10 @@ impl Home {
         next
     }
 
-    /// While a session moves to another node, stanzas wait: the home may move along with it, and only unstarted
-    /// inputs can go back to their senders in order. What sessions report about themselves is still handled.
+    /// Takes the next input while a session is moving to another node. Only sessions' status reports are handled then.
+    ///
+    /// Stanzas wait, because the home may move along with the session, and only unprocessed inputs can be returned to
+    /// their senders in order.
     fn next_while_paused(
         &mut self,
         turn: &Turn,
@@ -167,7 +171,7 @@ impl Home {
         self.waiting.remove(at)
     }
 
-    /// Runs an input through the account, and leaves the immediate effects in `step`.
+    /// Runs an input through the account, and leaves in `step` the actions that can be performed at once.
     #[inline]
     pub fn handle(
         &mut self,
@@ -186,7 +190,7 @@ impl Home {
         Ok(())
     }
 
-    /// Leaves in `step` the effects that depend on no pending write, and holds the rest in `turn`.
+    /// Leaves in `step` the actions that depend on no pending write, and holds the rest in `turn`.
     #[inline]
     pub fn hold(&mut self, turn: &mut Turn, step: &mut Step, cause: &Cause) {
         let (mut effects, redo) = (Effects::default(), step.redo.take());
@@ -230,7 +234,7 @@ impl Home {
         } = done;
         self.scheduler.is_stale |= answers.uncertain;
         match answers.fenced {
-            // A single node is using the store of a former cluster.
+            // This single node uses a store that a cluster wrote earlier, so it adopts that cluster's epoch.
             Some(epoch) if cx.is_only_home => self.account.begin_epoch(epoch),
             Some(_) => self.scheduler.is_fenced = true,
             None => {}
@@ -269,8 +273,8 @@ impl Home {
     }
 }
 
-/// Removes the effects that need not wait for earlier writes: confirmations, which later reads must see, and outgoing
-/// messages unless an earlier step `sends`.
+/// Removes the actions that need not wait for earlier writes: delivery confirmations, which later reads must see, and
+/// outgoing messages, unless an earlier step also `sends` a stanza.
 fn take_unordered(step: &mut Step, mut sends: bool) -> Vec<Effect> {
     let passes = |effect: &mut Effect| match effect {
         Effect::Confirm(_) => true,

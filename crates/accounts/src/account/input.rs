@@ -17,11 +17,11 @@ use super::effect::messages;
 pub enum Input {
     /// A client asks for a resource.
     Bind(Bind),
-    /// One of the account's clients sent this.
+    /// A stanza from one of the account's own clients.
     Sent {
-        /// The session that it came from.
+        /// The session that sent the stanza.
         session: SessionKey,
-        /// The stanza.
+        /// The stanza that the client sent.
         stanza: Stanza,
         /// The id for deduplication, if the message was sent to another home before.
         ingress: Option<IngressId>,
@@ -35,43 +35,43 @@ pub enum Input {
     },
     /// A session has ended.
     Unbound {
-        /// The session.
+        /// The session that has ended.
         session: SessionKey,
         /// The deliveries that its client did not get, in order.
         undelivered: Vec<Delivery>,
     },
     /// A session has lost its connection, and waits for its client (XEP-0198 §5).
     Detached {
-        /// The session.
+        /// The session that has lost its connection.
         session: SessionId,
-        /// The logged messages queued in the session, in order.
+        /// The stored messages that are queued in the session, in order.
         waiting: Vec<Delivery>,
     },
-    /// The client of a session has a connection, and this state (XEP-0352).
+    /// The client of a session is connected, and is active or inactive (XEP-0352).
     Connected(SessionId, ClientState),
-    /// A session is about to go to another node.
+    /// A session is about to move to another node, so deliveries to it must stop.
     Suspend(SessionId),
-    /// A client has received these rows of the account's log.
+    /// A client has confirmed that it received stored messages.
     Confirmed {
-        /// The client's session.
+        /// The session of the confirming client.
         session: SessionId,
-        /// The rows.
+        /// The ids of the confirmed messages in the message log.
         rows: Vec<RowId>,
     },
     /// A session has rejected a batch.
     Refused {
-        /// The session.
+        /// The session that rejected the batch.
         session: SessionId,
-        /// The reason.
+        /// Why the session rejected the batch.
         why: RejectReason,
         /// The rejected deliveries, in order.
         batch: Vec<Delivery>,
     },
     /// A closed or vanished session has reached its deadline to unbind.
     Expired(SessionId),
-    /// Existing sessions register with this home.
+    /// Sessions that were bound at an earlier home register with this home.
     Registered(Vec<Registration>),
-    /// Another node waits until all its earlier inputs have been started or returned.
+    /// Another node asks the home to return that node's unprocessed inputs, and waits for the answer.
     Recall,
     /// These sessions were lost when the account's state machine panicked.
     Fallen(Vec<LostSession>),
@@ -80,18 +80,18 @@ pub enum Input {
 /// A session that was lost in a crash, with the recipients of its presence.
 #[derive(Debug)]
 pub struct LostSession {
-    /// Its full JID.
+    /// The full JID of the lost session.
     pub jid: Jid,
-    /// Whether it was available, so that subscribers must be notified.
+    /// Whether the session was available, so that subscribers must get unavailable presence.
     pub(crate) was_available: bool,
-    /// The recipients of its directed presence.
+    /// The recipients of the session's directed presence.
     pub shared: BTreeSet<Jid>,
 }
 
 /// A client asks for a resource (RFC 6120 §7).
 #[derive(Clone, Debug)]
 pub struct Bind {
-    /// The session that will have it.
+    /// The session that requests the resource.
     pub session: SessionId,
     /// The resource that the client asked for.
     pub resource: Option<String>,
@@ -104,17 +104,17 @@ pub struct Bind {
 // === impl Input ===
 
 impl Input {
-    /// Whether this input is the end of that session.
+    /// Whether this input reports the end of the session `id`.
     pub fn ends(&self, id: SessionId) -> bool {
         matches!(self, Self::Unbound { session, .. } if session.id == id)
     }
 
-    /// Whether it must stay in order with the other inputs from its session.
+    /// Whether this input must stay in order with the other inputs from its session.
     pub fn is_of_session(&self) -> bool {
         matches!(self, Self::Sent { .. } | Self::Unbound { .. })
     }
 
-    /// The same as [`Self::answerable`], except for presence and results from others, which get no error.
+    /// Like [`Self::answerable`], but `None` for inbound presence and IQ results, whose senders expect no error.
     #[inline]
     pub fn owed_an_error(&self) -> Option<Self> {
         match self {
@@ -127,10 +127,10 @@ impl Input {
         }
     }
 
-    /// Whether it must not be handled while earlier writes are pending, because the log may still refuse those.
+    /// Whether this input must wait until earlier writes are done, because the message log may still fence those.
     ///
-    /// Only a message can be redone at the next home. And the stanzas that an ending session has not got must be
-    /// rerouted together, in order (RFC 6120 §10.1).
+    /// Messages need not wait, because they alone can be redone at the next home. The end of a session waits, because
+    /// its undelivered stanzas must be rerouted together, in order (RFC 6120 §10.1).
     #[inline]
     pub(crate) fn waits_for_writes(&self) -> bool {
         match self {
@@ -142,11 +142,11 @@ impl Input {
         }
     }
 
-    /// Whether this means something to an account that has no session, so that its data must be read.
+    /// Whether this input matters to an account that has no session, so that the account must be loaded for it.
     #[inline]
     pub fn concerns_absent(&self) -> bool {
         match self {
-            // The rows may have been delivered by a former home, and the log still owes them.
+            // A confirmation may be for messages that a former home delivered, and must still reach the message log.
             Self::Bind(_) | Self::Sent { .. } | Self::Confirmed { .. } => true,
             Self::Registered(sessions) => !sessions.is_empty(),
             Self::Received(stanza, _) => match stanza.kind {
@@ -177,7 +177,7 @@ impl Input {
         }
     }
 
-    /// Approximate size of its stanza in memory, in bytes.
+    /// Approximate size of the input's stanza in memory, in bytes; 0 for inputs without a stanza.
     pub fn size(&self) -> usize {
         match self {
             Self::Sent { stanza, .. } | Self::Received(stanza, _) => stanza.size(),
@@ -185,7 +185,8 @@ impl Input {
         }
     }
 
-    /// The number of messages in flight until it is handled. A client's own message counts only from then on.
+    /// The number of messages that count as in flight until this input is handled. A message from the account's own
+    /// client is counted only after that.
     pub fn messages(&self) -> i64 {
         match self {
             Self::Received(stanza, _) => messages(stanza.kind),
@@ -211,13 +212,13 @@ impl Input {
         }
     }
 
-    /// Whether it is a refusable stanza that was read before `before`. Such a stanza bounces, so that its sender
-    /// learns of the failure.
+    /// Whether this input is a refusable stanza that the server read before `before`. Such a stanza bounces, so that
+    /// its sender learns of the failure.
     pub fn is_overdue(&self, permit: Option<&Permit>, before: Instant) -> bool {
         self.may_be_refused() && permit.is_some_and(|permit| permit.since() < before)
     }
 
-    /// Whether it may be refused with an error when the queue is full.
+    /// Whether this input may be refused with an error when the account's queue is full.
     ///
     /// An IQ reply may not, because its request gets no other (RFC 6120 §8.2.3). Nor may a bounced message, whose
     /// sender would never learn of the failure. Their senders' credit bounds how many of these are queued.
@@ -245,7 +246,7 @@ pub(super) fn is_departure(stanza: &Stanza) -> bool {
     from.is_full() && !to.is_full() && from.bare_str() == to.bare_str()
 }
 
-/// Whether a client on another domain sent it to the account's bare JID.
+/// Whether a client on another domain sent the stanza to the account's bare JID.
 #[inline]
 pub(super) fn is_from_foreign_client(stanza: &Stanza) -> bool {
     let addresses = stanza.from.as_ref().zip(stanza.to.as_ref());

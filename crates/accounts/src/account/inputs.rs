@@ -9,16 +9,16 @@ use rookery_telemetry::Span;
 
 use super::Input;
 
-/// The origin of an input, and the credit that it holds.
+/// Where an input came from, and the sender's flow-control credit that it holds.
 #[derive(Clone, Debug, Default)]
 pub struct Cause {
-    /// The originator's credit, released when all effects are settled.
+    /// The sender's flow-control credit, released when the input and all resulting stanzas are fully processed.
     pub permit: Option<Permit>,
     /// Where the input came from, in case it must be returned.
     pub source: Source,
 }
 
-/// An input with its cause.
+/// An input of an account, with its origin.
 pub type QueuedInput = (Input, Cause);
 
 /// The input queue of an account, with the size of its stanzas.
@@ -33,7 +33,7 @@ pub struct InputQueue {
 // === impl Cause ===
 
 impl Cause {
-    /// Whether the sender may get an acknowledgement when the input is settled.
+    /// Whether the sender may get an acknowledgement once the input is fully processed.
     pub fn is_awaited(&self) -> bool {
         self.permit.as_ref().is_none_or(Permit::is_awaited)
     }
@@ -67,7 +67,8 @@ impl InputQueue {
         self.list.push_front(waiting);
     }
 
-    /// Queues registrations at the front as one input, so that rows held by one session are not delivered to another.
+    /// Queues session registrations at the front as one input. Registering them together keeps a message that one
+    /// session already has from being delivered to another.
     pub fn register(&mut self, sessions: Vec<Registration>) {
         if let Some((Input::Registered(registered), _)) = self.list.front_mut() {
             return registered.extend(sessions);
@@ -75,7 +76,7 @@ impl InputQueue {
         self.push_front((Input::Registered(sessions), Cause::default()));
     }
 
-    /// The session with this full JID, if it waits to be registered.
+    /// The session with this full JID, if its registration is still queued.
     pub fn registration(&self, jid: &Jid) -> Option<SessionId> {
         let registered = self.list.iter().filter_map(|(input, _)| match input {
             Input::Registered(sessions) => Some(sessions),
@@ -107,7 +108,7 @@ impl InputQueue {
         Some(waiting)
     }
 
-    /// The first such input, and its index.
+    /// The first input that matches the predicate, with its index.
     pub fn find(&self, is_such: impl Fn(&Input) -> bool) -> Option<(usize, &Input)> {
         let mut inputs = self.list.iter().map(|(input, _)| input).enumerate();
         inputs.find(|(_, input)| is_such(input))
@@ -121,12 +122,12 @@ impl InputQueue {
         Some(waiting)
     }
 
-    /// How many inputs there are.
+    /// The number of queued inputs.
     pub fn len(&self) -> usize {
         self.list.len()
     }
 
-    /// How many messages are among them.
+    /// The number of inbound `<message/>` stanzas in the queue.
     pub fn messages(&self) -> i64 {
         self.list.iter().map(|(input, _)| input.messages()).sum()
     }
@@ -137,18 +138,19 @@ impl InputQueue {
         self.list.is_empty()
     }
 
-    /// The span of the first one, if it is traced.
+    /// The tracing span of the first queued input, if that input is traced.
     pub fn span(&self) -> Option<&Span> {
         let (_, cause) = self.list.front()?;
         cause.permit.as_ref()?.span()
     }
 
-    /// Takes all of them.
+    /// Empties the queue and returns its inputs.
     pub fn take(&mut self) -> VecDeque<QueuedInput> {
         std::mem::take(self).list
     }
 
-    /// Takes out the stanzas that were read before the moment that applies to their source.
+    /// Removes and returns the refusable stanzas that were read before the cutoff time that `before` gives for their
+    /// source.
     pub fn take_overdue(&mut self, before: impl Fn(Source) -> Instant) -> Vec<QueuedInput> {
         let is_overdue = |(input, cause): &QueuedInput| {
             let permit = cause.permit.as_ref();
@@ -164,7 +166,7 @@ impl InputQueue {
         overdue
     }
 
-    /// Takes out the inputs with such a cause.
+    /// Removes and returns the inputs whose origin matches the predicate.
     pub fn take_if(&mut self, is_such: impl Fn(&Cause) -> bool) -> Vec<QueuedInput> {
         let inputs = self.take().into_iter();
         let (taken, left): (Vec<_>, Vec<_>) = inputs.partition(|(_, cause)| is_such(cause));

@@ -1,4 +1,4 @@
-//! Requests and their answers (RFC 6120 §8.2.3, §10.3.3; RFC 6121 §8.5).
+//! Handles IQ requests and their answers (RFC 6120 §8.2.3, §10.3.3; RFC 6121 §8.5).
 //!
 //! Every request gets exactly one answer: from the resource that it is delivered to, or from here.
 
@@ -12,11 +12,12 @@ use super::{Account, Context};
 use crate::config::StrangersRequests;
 
 impl Account {
-    /// An IQ to the account.
+    /// Handles an IQ that is addressed to the account's bare or full JID.
     pub(super) fn iq(&mut self, stanza: Stanza, kind: IqType, cx: &Context<'_>, step: &mut Step) {
         match &stanza.to {
             Some(to) if to.is_full() => self.iq_to_full(stanza, kind, cx, step.now()),
-            // Answers to requests that the server made for the account, roster pushes (§2.1.6) among them.
+            // This is a reply to a request that the server made for the account, such as a roster push
+            // (RFC 6121 §2.1.6).
             _ if !kind.is_request() => self.answered(stanza, cx, step),
             _ => self.iq_to_account(stanza, cx, step),
         }
@@ -36,8 +37,8 @@ impl Account {
         }
     }
 
-    /// §8.5.3.1: whether the sender may know the presence of the resource: by subscription, or because the
-    /// resource sent it directed presence.
+    /// Whether the sender may know the presence of the addressed resource: by subscription, or because the resource
+    /// sent it directed presence (RFC 6121 §8.5.3.1).
     fn may_know_presence(&self, stanza: &Stanza) -> bool {
         let (Some(from), Some(to)) = (&stanza.from, &stanza.to) else {
             return true;
@@ -49,7 +50,7 @@ impl Account {
                 .is_some_and(|session| session.shares_with(from))
     }
 
-    /// A request to the bare JID: the server answers for the account (§8.5.2.1.3).
+    /// Answers an IQ request to the bare JID on behalf of the account (RFC 6121 §8.5.2.1.3).
     pub(super) fn iq_to_account(&mut self, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         if is_roster(&stanza) && self.exists() {
             return self.roster_request(stanza, cx, step);
@@ -81,7 +82,7 @@ impl Account {
         }
     }
 
-    /// A request to a host.
+    /// Answers an IQ request that is addressed to a host's domain.
     pub(super) fn iq_to_host(
         &self,
         request: Stanza,

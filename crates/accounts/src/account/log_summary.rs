@@ -1,7 +1,7 @@
 //! Archive catch-up at bind (XEP-0386 §"Performing the bind"): the client learns where the archive ends, and archived
-//! messages are no longer owed.
+//! messages are not delivered to it as offline messages.
 //!
-//! Unarchived messages stay owed until a resource accepts messages, as do rows that another session has.
+//! Unarchived messages stay pending until a resource accepts messages, as do messages that another session has.
 
 use rookery_archive::query::metadata;
 use rookery_delivery::{SessionId, SessionKey};
@@ -12,19 +12,20 @@ use super::effect::{Change, Step, Write};
 use super::session::Session;
 use super::{Account, Context, Existence};
 
-/// The range of an account's archive, and its owed rows.
+/// The range of an account's archive, and its stored messages that no client has confirmed.
 #[derive(Debug)]
 pub(crate) struct LogSummary {
-    /// The ends of the archive.
+    /// The first and last message of the archive; `None` if it is empty.
     pub(crate) span: Option<Span>,
-    /// All rows that are owed.
+    /// The headers of all stored messages that no client has confirmed.
     pub(crate) owed: Vec<Header>,
 }
 
 // === impl Step ===
 
 impl Step {
-    /// Answers a bind request after the log was summarised. If that fails, everything stays owed.
+    /// Summarises the message log, and then answers the bind request. If the read fails, the bind still succeeds and
+    /// all offline messages stay pending.
     pub(super) fn survey(&mut self, session: SessionKey) {
         let mut write = Write::new(Change::Survey(session.clone()));
         write.failed.bound(session, None);
@@ -35,7 +36,7 @@ impl Step {
 // === impl Account ===
 
 impl Account {
-    /// Whether there is an archive of the account.
+    /// Whether the account has a message archive.
     pub(super) fn is_archived(&self, cx: &Context<'_>) -> bool {
         let host = self.host(cx);
         self.existence == Existence::Stored && host.is_some_and(|host| host.archive)
@@ -62,8 +63,8 @@ impl Account {
         step.now().bound(session, Some(metadata(span)));
     }
 
-    /// Whether another client has this row. Earlier sessions of the same client do not count: they are ending, and it
-    /// reads their rows from the archive.
+    /// Whether a session of another client has this stored message. Earlier sessions of the same client do not count:
+    /// they are ending, and the client reads their messages from the archive.
     fn others_have(&self, row: RowId, session: SessionId) -> bool {
         let client = self.sessions.get(session).and_then(|it| it.client);
         let is_earlier = |it: &Session| it.is_held() && client.is_some() && it.client == client;

@@ -1,4 +1,4 @@
-//! Delivery of messages (RFC 6121 §8.5, summed up in its §8.5.4).
+//! Chooses the sessions that receive a message (RFC 6121 §8.5, summarised in §8.5.4).
 
 use rookery_delivery::SessionId;
 use rookery_stanza::payload::stanza_id::StanzaId;
@@ -11,7 +11,7 @@ use super::{Account, Context};
 
 /// The recipients of a message, by its address and type.
 enum Recipients {
-    /// To these sessions. If there are none, it is kept for later, or ignored.
+    /// Deliver the message to these sessions. If there are none, the message is stored offline or dropped.
     Sessions(Vec<SessionId>),
     /// No recipient: bounce the message.
     Nobody,
@@ -20,7 +20,7 @@ enum Recipients {
 }
 
 impl Account {
-    /// A message to the account.
+    /// Handles a message that is addressed to the account's bare or full JID.
     pub(super) fn message(
         &mut self,
         mut stanza: Stanza,
@@ -40,7 +40,7 @@ impl Account {
         }
     }
 
-    /// The table of §8.5.4.
+    /// Chooses the recipients of a message by the table in RFC 6121 §8.5.4.
     fn recipients(&self, stanza: &Stanza, kind: MessageType, cx: &Context<'_>) -> Recipients {
         let Some(to) = &stanza.to else {
             return Recipients::Ignored;
@@ -58,7 +58,7 @@ impl Account {
         }
     }
 
-    /// The resources that share the highest non-negative priority, of those that the message reaches.
+    /// The resources with the highest non-negative priority, among those from which no filter hides the message.
     fn most_available(&self, message: &Stanza, cx: &Context<'_>) -> Recipients {
         let hidden = self.hidden_from(message, cx);
         let open = |session: &&Session| !hidden.contains(&session.key.id);
@@ -74,7 +74,7 @@ impl Account {
         }
     }
 
-    /// For a headline to the bare JID.
+    /// All resources with a non-negative priority, which are the recipients of a headline to the bare JID.
     fn all_non_negative(&self, message: &Stanza, cx: &Context<'_>) -> Recipients {
         let hidden = self.hidden_from(message, cx);
         self.those(|session| session.takes_messages() && !hidden.contains(&session.key.id))
@@ -85,7 +85,7 @@ impl Account {
         Recipients::Sessions(sessions.map(|session| session.key.id).collect())
     }
 
-    /// The sessions that a per-session filter hides a stanza to the bare JID from.
+    /// The sessions from which a per-session filter hides this stanza to the bare JID.
     pub(super) fn hidden_from(&self, stanza: &Stanza, cx: &Context<'_>) -> Vec<SessionId> {
         let (features, account) = (&cx.rules.features, self.view(cx));
         if !features.judges_sessions(stanza, account) {

@@ -7,11 +7,12 @@
 //! * `host`: stanzas to a host from elsewhere (RFC 6120 §10.5.1, §10.5.2);
 //! * `inbound`: stanzas to the account (RFC 6121 §8.5), with `message`, `iq`, `presence`, `probe`;
 //! * `roster` (RFC 6121 §2) and `subscription` (RFC 6121 §3, Appendix A);
-//! * `appending`: writes to the account's log; `deliver`: delivery to sessions; `owed`: unconfirmed rows (XEP-0160);
-//!   `backlog`: their paged delivery; `unlogged`: messages outside the log that queue behind a backlog;
+//! * `appending`: writes to the account's message log; `deliver`: delivery to sessions; `owed`: stored messages that
+//!   no client has confirmed (XEP-0160); `backlog`: their paged delivery; `unlogged`: unstored messages that queue
+//!   behind a backlog;
 //! * `carbons` (XEP-0280), `offline` (XEP-0013), `directed` (RFC 6121 §4.6);
 //! * `bind` (RFC 6120 §7), `log_summary` (XEP-0386), `detached` (XEP-0198 §5), `undelivered`; `attention`: which
-//!   clients a user is attending;
+//!   clients the user is actively using;
 //! * `anonymous`: keeps anonymous logins from federating (XEP-0175);
 //! * `registration`: sessions that a new home learns of from their nodes;
 //! * `orders`: actions that features request; `notifications`: reports pending messages to features.
@@ -94,7 +95,7 @@ pub struct AccountEnv {
     pub hosts: Hosts,
     /// The installed features.
     pub features: Features,
-    /// The domains that services answer for.
+    /// The services that handle domains other than the hosts.
     pub services: rookery_delivery::Services,
 }
 
@@ -105,26 +106,26 @@ pub struct Context<'a> {
     pub rules: &'a AccountEnv,
     /// Wall time in unix milliseconds.
     pub now: u64,
-    /// The sender may get an acknowledgement for the current stanza, which must be durable by then.
+    /// Whether the current stanza must be stored before delivery, because its sender may get an acknowledgement.
     pub promised: bool,
-    /// No other home can open the account, so no write is ever fenced.
+    /// Whether this node runs without a cluster, so that no other home can open the account and fence its writes.
     pub is_only_home: bool,
 }
 
 /// Whether and how the account exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Existence {
-    /// Not known: the store was not asked, or failed.
+    /// The account has not been loaded yet, or loading failed.
     Unknown,
-    /// It is in the store.
+    /// The account exists in the store.
     Stored,
-    /// An anonymous login (RFC 4505): it lives as long as its sessions, and nothing is stored for it.
+    /// An anonymous login (RFC 4505): the account lives as long as its sessions, and nothing is stored for it.
     Guest,
     /// The account does not exist.
     Missing,
 }
 
-/// An account.
+/// The state machine of one account: its sessions, roster, presence and offline messages.
 #[derive(Debug)]
 pub struct Account {
     jid: BareJid,
@@ -137,11 +138,11 @@ pub struct Account {
     /// Recent messages that were sent as carbons. Allocated on first use.
     copied: Option<Box<CopiedMessages>>,
     ingress: IngressIds,
-    /// The epoch and the ids of its rows.
+    /// Assigns the epoch and ids of the entries that the account appends to its message log.
     pub(crate) writer: LogWriter,
     /// The features' state for the account.
     kept: FeatureState,
-    /// How many roster pushes were made.
+    /// The number of roster pushes and server queries sent so far, from which their ids are made.
     pushes: u64,
     /// When the last resource became unavailable, in unix milliseconds.
     last_unavailable: Option<u64>,
@@ -150,8 +151,8 @@ pub struct Account {
 // === impl Account ===
 
 impl Account {
-    /// Creates an account that is not loaded yet. `ingress` is a globally unique number, the prefix of the ids of its
-    /// messages.
+    /// Creates an account that is not loaded yet. `ingress` is a globally unique number that prefixes the
+    /// deduplication ids of its messages.
     pub fn new(jid: BareJid, ingress: u64) -> Self {
         Self {
             jid,
@@ -170,7 +171,7 @@ impl Account {
         }
     }
 
-    /// Its address.
+    /// The account's bare JID.
     pub fn jid(&self) -> &BareJid {
         &self.jid
     }
@@ -194,37 +195,38 @@ impl Account {
         }
     }
 
-    /// Sets the epoch with which its log was opened.
+    /// Sets the fencing epoch with which the account's message log was opened.
     pub fn begin_epoch(&mut self, epoch: u64) {
         self.writer.set_epoch(epoch);
     }
 
-    /// Continues the log of the state machine that this one replaces, whose writes may still be pending.
+    /// Takes over the message log position of the state machine that this one replaces, whose writes may still be
+    /// pending.
     pub fn keep_log_position(&mut self, former: &Self) {
         self.writer = former.writer.clone();
     }
 
-    /// The epoch of this home, which its appends carry.
+    /// The fencing epoch of this home, which every append to the message log carries.
     pub fn epoch(&self) -> u64 {
         self.writer.epoch()
     }
 
-    /// Whether its data have been read.
+    /// Whether the account has been loaded from the store, or is known not to be there.
     pub fn is_loaded(&self) -> bool {
         self.existence != Existence::Unknown
     }
 
-    /// Whether it can be unloaded without loss: it has no session and no pending bind.
+    /// Whether the account can be unloaded without loss: it has no session and no pending bind.
     pub fn is_idle(&self) -> bool {
         self.sessions.is_empty() && self.pending.is_empty()
     }
 
-    /// Whether it is worth keeping while it is idle.
+    /// Whether the account exists in the store, and so is worth keeping in memory while it is idle.
     pub fn is_stored(&self) -> bool {
         self.existence == Existence::Stored
     }
 
-    /// The sessions that it has, and those that wait for a resource.
+    /// The ids of the bound sessions, and the ids of the sessions that wait for a resource.
     pub fn session_ids(&self) -> (Vec<SessionId>, Vec<SessionId>) {
         let bound = self.sessions.iter().map(|session| session.key.id);
         let waiting = self.pending.iter().map(|pending| pending.session);
@@ -236,7 +238,7 @@ impl Account {
         self.sessions.at(jid).map(|session| session.key.id)
     }
 
-    /// Handles one input.
+    /// Handles one input, and adds the resulting store writes and actions to `step`.
     pub fn handle(&mut self, input: Input, cx: &Context<'_>, step: &mut Step) {
         #[cfg(test)]
         tests::mistake(&input);
@@ -269,8 +271,8 @@ impl Account {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.suspend();
                 }
-                // The next home opens as soon as the session has left, and would hand over again what the log still
-                // owes.
+                // Wait until confirmations are persisted. The next home may open as soon as the session has left, and
+                // would deliver every unconfirmed message again.
                 step.write(Write::new(Change::AwaitConfirmations));
                 step.now().push(Effect::Suspended(id));
             }
@@ -288,7 +290,7 @@ impl Account {
         self.read_next_page(step);
     }
 
-    /// Whether there is an account, stored or anonymous.
+    /// Whether the account exists, either in the store or as an anonymous login.
     fn exists(&self) -> bool {
         matches!(self.existence, Existence::Stored | Existence::Guest)
     }

@@ -11,12 +11,15 @@ use super::effect::Step;
 use super::session::Session;
 use super::{Account, Context};
 
-/// For how many messages the decision to notify can be made again. One notification is enough to wake a device.
+/// Maximum messages remembered for a later push notification, in case their recipient session ends first. The limit is
+/// low because one notification is enough to wake a device.
 const MAX_EXPECTED: usize = 16;
 
 impl Account {
-    /// Reports pending messages: offline ones, or those of a detached or unattended session. Features get incoming
-    /// calls, and messages that no attended client sees.
+    /// Reports pending messages to the features, which may send push notifications.
+    ///
+    /// A message is pending if it is offline, or its session is detached or not in use. Features get all incoming
+    /// calls, and the messages that reach no client that the user is actively using.
     pub(super) fn wait(
         &mut self,
         messages: &[(Stanza, Option<RowId>)],
@@ -69,8 +72,8 @@ impl Account {
         }
     }
 
-    /// A session has ended or lost its connection: messages that it was about to get may need a notification after
-    /// all.
+    /// Reconsiders push notifications after a session has ended or lost its connection, for the messages that it was
+    /// about to get.
     pub(super) fn notify_of_expected(&mut self, cx: &Context<'_>, step: &mut Step) {
         let expected = std::mem::take(&mut self.owed.expected);
         if !expected.is_empty() {
@@ -78,7 +81,7 @@ impl Account {
         }
     }
 
-    /// Whether an attended client has this row, or is about to get it.
+    /// Whether a client that the user is actively using has this stored message, or is about to get it.
     fn reaches_attended_client(&self, row: RowId, cx: &Context<'_>) -> bool {
         let takes = |session: &Session| session.takes_messages() && !session.is_held();
         let mut reached = self.sessions.iter().filter(|it| it.is_attended(cx));
@@ -90,7 +93,7 @@ impl Account {
     }
 
     /// The approximate number of unread messages: the offline ones, plus the longest queue of a detached session.
-    /// Sessions mostly have the same rows.
+    /// The queues are not summed, because sessions mostly have the same messages.
     fn waiting(&self) -> u64 {
         let quiet = &self.owed.quiet;
         let detached = self.sessions.iter().filter(|session| session.is_detached());
@@ -107,7 +110,7 @@ impl Account {
         left.saturating_add(most as u64)
     }
 
-    /// Passes another entity's IQ reply to the features.
+    /// Passes an IQ reply from another account, service or server to the features.
     pub(super) fn answered_from_outside(
         &mut self,
         stanza: &Stanza,

@@ -1,7 +1,7 @@
-//! Requests about offline messages (XEP-0013 §2): the rows that the account is owed, and that no client has.
+//! Requests about offline messages (XEP-0013 §2): the stored messages that no client has confirmed or is receiving.
 //!
 //! The home lists them after pending confirmations are persisted, and handles nothing else meanwhile. So the list has
-//! no row that a client has just received.
+//! no message that a client has just received.
 
 use std::fmt;
 
@@ -21,7 +21,7 @@ pub(crate) struct OfflineRequest {
 // === impl Step ===
 
 impl Step {
-    /// Lists the owed rows before a request is answered.
+    /// Lists the unconfirmed stored messages, so that the request can be answered from that list.
     pub(super) fn list_offline(&mut self, request: Stanza, answer: OfflineHandler) {
         let write = Write::new(Change::Offline(OfflineRequest {
             request: Box::new(request.clone()),
@@ -34,7 +34,7 @@ impl Step {
 // === impl Account ===
 
 impl Account {
-    /// Answers the request from the list of owed rows.
+    /// Answers a request about offline messages from the list of unconfirmed stored messages.
     pub(super) fn answer_offline(
         &mut self,
         OfflineRequest { request, answer }: OfflineRequest,

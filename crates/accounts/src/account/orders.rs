@@ -49,7 +49,7 @@ impl Account {
         });
     }
 
-    /// Sends the answer, and runs the orders, of a request that needed the store.
+    /// Sends the answer to a request that needed the store, and executes the actions that its feature requested.
     pub(super) fn finish_request(
         &mut self,
         request: Stanza,
@@ -73,7 +73,8 @@ impl Account {
         self.run_orders(after, from.as_ref(), cx, step);
     }
 
-    /// Executes orders in sequence. `asker` is the sender of the request that caused them.
+    /// Executes, in sequence, the actions that features have requested. `asker` is the sender of the request that
+    /// caused them.
     pub(super) fn run_orders(
         &mut self,
         orders: Vec<Order>,

@@ -135,7 +135,8 @@ impl Account {
                 }
                 self.pass_on(stanza, to, cx, step);
             }
-            // The subscription request is unanswered. Silence does not reveal whether the account exists.
+            // The user's subscription request to this contact is still unanswered, so drop the probe. Silence does not
+            // reveal whether the contact's account exists.
             Kind::Presence(PresenceType::Probe) if self.roster.waits_for(to) => {
                 step.now().ignore(&stanza);
             }
@@ -143,7 +144,7 @@ impl Account {
                 self.pass_on(stanza, to, cx, step);
             }
             Kind::Presence(kind) => self.subscription_sent(stanza, kind, to, cx, step),
-            // §2.3.3: refused before it is known whether there is such an account.
+            // RFC 6121 §2.3.3: a request for another user's roster is refused without checking that the user exists.
             Kind::Iq(IqType::Get | IqType::Set)
                 if to.is_bare() && iq::is_roster(&stanza) && !self.is_own(to) =>
             {
@@ -178,8 +179,8 @@ impl Account {
         }
     }
 
-    /// Routes a stanza. One to the account itself is handled at once, because the client's next stanza could change
-    /// its outcome (RFC 6120 §10.1).
+    /// Routes a stanza. A stanza to the account itself is handled at once, because the client's next stanza could
+    /// change its outcome (RFC 6120 §10.1).
     fn pass_on(&mut self, stanza: Stanza, to: &Jid, cx: &Context<'_>, step: &mut Step) {
         if self.is_own(to) {
             self.received(stanza, None, cx, step);
@@ -188,7 +189,8 @@ impl Account {
         }
     }
 
-    /// RFC 6120 §10.5.1 and §10.5.2: requests are answered; messages and presence are for features.
+    /// Handles a client's stanza to a host: answers IQ requests, and passes messages and presence to the features
+    /// (RFC 6120 §10.5.1, §10.5.2).
     fn sent_to_host(
         &mut self,
         session: &SessionKey,
@@ -217,8 +219,8 @@ impl Account {
         }
     }
 
-    /// Sends a stanza that a host handler produced, as if the client had sent it. One addressed to a host again
-    /// bounces.
+    /// Sends a stanza that a host's feature produced, as if the client had sent it. If the stanza is addressed to a
+    /// host again, it bounces.
     fn send_copy(&mut self, session: &SessionKey, copy: Stanza, cx: &Context<'_>, step: &mut Step) {
         let copy = copy.with_from(session.jid.clone());
         if let Kind::Message(_) = copy.kind {
@@ -280,7 +282,7 @@ fn without_forged_delay(stanza: Stanza, cx: &Context<'_>) -> Stanza {
     };
     let mut children = children.into_iter();
     let mut stanza = stanza;
-    // Names and children are in the same order.
+    // `retain` visits the child names in the same order as `children`.
     stanza.retain(|_| children.next().is_none_or(|child| !is_forged(&child)));
     stanza
 }

@@ -1,7 +1,7 @@
-//! Tracks the owed rows of the account's log: those that no client has confirmed yet (XEP-0160; XEP-0198 §4).
+//! Tracks the account's *owed rows*: stored messages that no client has confirmed yet (XEP-0160; XEP-0198 §4).
 //!
-//! A delivered row waits for confirmation from any session that has it. A row that no session has is an offline
-//! message, and goes to a session that accepts messages: see `backlog`.
+//! A delivered message waits for confirmation from any session that has it. A message that no session has is an
+//! offline message, and goes to a session that accepts messages: see `backlog`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,69 +16,72 @@ use super::{Account, durable, notifications};
 use crate::config::OfflineLimit;
 use crate::labels::SessionState;
 
-/// How many rows are remembered as having no readable content.
+/// How many stored messages are remembered as having no readable content, and so as not counting as unread.
 const MAX_QUIET_ROWS: usize = 200;
 
-/// How many notified rows are remembered, even after delivery, because an ending session may return them. Older ones
-/// may be notified again.
+/// How many messages are remembered as having caused a push notification, even after delivery, because an ending
+/// session may return them. Older ones may cause a second notification.
 const MAX_NOTIFIED_ROWS: usize = 200;
 
-/// How many unpersisted confirmations are remembered, so that their rows are not delivered again.
+/// How many unpersisted delivery confirmations are remembered, so that their messages are not delivered again.
 const MAX_UNPERSISTED_ROWS: usize = 1000;
 
-/// Rows that were delivered to a session and not confirmed, in log order.
+/// Ids of the stored messages that were delivered to a session and not confirmed by its client, in log order.
 #[derive(Debug, Default)]
 pub struct UnconfirmedRows(VecDeque<RowId>);
 
-/// The state of the account's offline messages: owed rows that no session has.
+/// The state of the account's offline messages: stored, unconfirmed messages that no session has.
 #[derive(Debug, Default)]
 pub(super) struct OwedRows {
-    /// The last row of the log.
+    /// The id of the newest entry in the account's message log.
     pub(super) last: Option<RowId>,
-    /// The last row when the home opened, and the last row that it delivered live.
+    /// The id of the newest entry in the message log when this home opened it.
     pub(super) opened: Option<RowId>,
+    /// The id of the newest stored message that this home delivered live.
     pub(super) handed: Option<RowId>,
-    /// There may be offline messages that no session is about to get.
+    /// Whether there may be offline messages that no session is about to get.
     pub(super) left: bool,
     /// The session that receives offline messages.
     pub(super) offline_recipient: Option<SessionId>,
-    /// The session for which a page is being read.
+    /// The session for which a page of stored messages is being read.
     pub(super) reading: Option<SessionId>,
-    /// That page is stale and must be discarded.
+    /// Whether the page that is being read is stale and must be discarded.
     pub(super) is_outdated: bool,
     /// The approximate number of offline messages.
     pub(super) rows: u64,
-    /// Their approximate size in bytes. Rows from before the account was loaded may be missing from it.
+    /// The approximate size of the offline messages in bytes. May omit those stored before the account was loaded.
     pub(super) bytes: u64,
-    /// Recent rows without readable content, such as receipts.
+    /// Recent stored messages without readable content, such as receipts.
     pub(super) quiet: BTreeSet<RowId>,
-    /// The senders of recent rows with readable content.
+    /// The senders of recent stored messages with readable content.
     pub(super) senders: BTreeMap<RowId, BareJid>,
-    /// Rows for which features have sent push notifications.
+    /// Stored messages for which features have sent push notifications.
     pub(super) told: BTreeSet<RowId>,
-    /// Rows that no user saw and that caused no notification, because all devices seemed connected. A device that
-    /// turns out to be disconnected is notified, even if another client has them.
+    /// Stored messages that the user has not seen and that caused no push notification, because all devices seemed
+    /// connected.
+    ///
+    /// A device that turns out to be disconnected is notified, even if another client has the messages.
     pub(super) unseen: BTreeSet<RowId>,
-    /// The latest messages that notified no device because an attended client was about to get them. It may end
-    /// before that.
+    /// The latest messages that caused no push notification because a client in active use was about to get them. They
+    /// are reconsidered if that client's session ends first.
     pub(super) expected: VecDeque<(Stanza, Option<RowId>)>,
-    /// Rows that clients have confirmed, but whose confirmation is not persisted yet.
+    /// Stored messages that clients have confirmed, but whose confirmation is not persisted yet.
     pub(super) unnoted: BTreeSet<RowId>,
 }
 
-/// A summary of the rows that an account is owed when it is loaded.
+/// A summary of an account's unconfirmed stored messages, read when the account is loaded.
 #[derive(Debug, Default)]
 pub struct OwedSummary {
-    /// Their size in bytes.
+    /// The total size of the unconfirmed messages, in bytes.
     bytes: u64,
-    /// The rows known to have no readable content.
+    /// The unconfirmed messages that are known to have no readable content.
     quiet: BTreeSet<RowId>,
 }
 
 // === impl OwedSummary ===
 
 impl OwedSummary {
-    /// A summary with only the total size.
+    /// Creates a summary that has only the total size of the messages.
     pub(crate) fn of_bytes(bytes: u64) -> Self {
         Self {
             bytes,
@@ -86,7 +89,7 @@ impl OwedSummary {
         }
     }
 
-    /// Summarises these rows.
+    /// Summarises these stored messages: their total size, and which have no readable content.
     pub(crate) fn of_rows(rows: Vec<Row>) -> Self {
         let bytes = rows.iter().map(|row| row.payload.len() as u64).sum();
         let quiet = rows.into_iter().filter_map(|row| {
@@ -103,14 +106,14 @@ impl OwedSummary {
 // === impl UnconfirmedRows ===
 
 impl UnconfirmedRows {
-    /// The rows, in order.
+    /// Iterates over the ids of the unconfirmed messages, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = RowId> {
         self.0.iter().copied()
     }
 
-    /// Adds a row, and returns whether it is new.
+    /// Adds the id of a delivered message, and returns whether the id is new.
     pub fn add(&mut self, row: RowId) -> bool {
-        // Usually it is the newest.
+        // Fast path: the message is usually newer than all others.
         if self.0.back().is_none_or(|last| *last < row) {
             self.0.push_back(row);
             return true;
@@ -122,9 +125,9 @@ impl UnconfirmedRows {
         place.is_err()
     }
 
-    /// Removes a row that the client has confirmed.
+    /// Removes the id of a message that the client has confirmed.
     pub fn remove(&mut self, row: RowId) {
-        // Usually it is the oldest.
+        // Fast path: clients usually confirm the oldest message first.
         if self.0.front() == Some(&row) {
             self.0.pop_front();
         } else if let Ok(at) = self.0.binary_search(&row) {
@@ -140,7 +143,7 @@ impl UnconfirmedRows {
         self.0.len()
     }
 
-    /// Whether one of them is `row` or before it.
+    /// Whether any unconfirmed message has the id `row` or an earlier one.
     pub(super) fn reaches(&self, row: RowId) -> bool {
         self.0.front().is_some_and(|first| *first <= row)
     }
@@ -149,7 +152,7 @@ impl UnconfirmedRows {
 // === impl OwedRows ===
 
 impl OwedRows {
-    /// Updates the counts from the tail of the log.
+    /// Updates the number of offline messages and the newest id from the tail of the message log.
     pub(super) fn found(&mut self, tail: Tail) {
         if self.last.is_none() {
             self.opened = tail.last;
@@ -162,8 +165,8 @@ impl OwedRows {
         }
     }
 
-    /// Schedules a scan for offline messages after sessions have registered. The count is approximate, because some
-    /// of their confirmations may be persisted already.
+    /// Schedules a scan for offline messages after sessions have registered. The number of offline messages becomes
+    /// approximate, because some of the sessions' confirmations may be persisted already.
     pub(super) fn rescan(&mut self, is_first: bool, sessions: &Sessions, confirmed: &[RowId]) {
         if !is_first {
             self.left = true;
@@ -192,7 +195,7 @@ impl OwedRows {
         self.bytes = self.bytes.saturating_add(size as u64);
     }
 
-    /// Uncounts an offline message that was delivered.
+    /// Subtracts a delivered offline message of this size from the counts.
     pub(super) fn take(&mut self, size: usize) {
         self.rows = self.rows.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(size as u64);
@@ -205,7 +208,7 @@ impl OwedRows {
         }
     }
 
-    /// Records the sender of a row with readable content.
+    /// Records the sender of a stored message with readable content.
     pub(super) fn note_sender(&mut self, row: RowId, sender: BareJid) {
         self.senders.insert(row, sender);
         while self.senders.len() > MAX_QUIET_ROWS {
@@ -213,7 +216,7 @@ impl OwedRows {
         }
     }
 
-    /// Marks the messages of a chat as read up to this row, because another client has displayed them.
+    /// Marks the messages of a chat as read up to the id `last`, because another client has displayed them.
     pub(super) fn displayed(&mut self, chat: &Jid, last: RowId) {
         let read = self.senders.iter().take_while(|(row, _)| **row <= last);
         let read = read.filter(|(_, sender)| sender.as_str() == chat.bare_str());
@@ -222,7 +225,7 @@ impl OwedRows {
         self.note_quiet(read);
     }
 
-    /// Records rows without readable content.
+    /// Records stored messages that have no readable content, so that they do not count as unread.
     pub(super) fn note_quiet(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.quiet.extend(rows);
         while self.quiet.len() > MAX_QUIET_ROWS {
@@ -230,7 +233,7 @@ impl OwedRows {
         }
     }
 
-    /// Records rows that caused no push notification.
+    /// Records stored messages that the user has not seen and that caused no push notification.
     pub(super) fn leave_unseen(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.unseen.extend(rows);
         while self.unseen.len() > MAX_NOTIFIED_ROWS {
@@ -238,12 +241,12 @@ impl OwedRows {
         }
     }
 
-    /// Whether this row has caused a push notification.
+    /// Whether this stored message has caused a push notification.
     pub(super) fn is_notified(&self, row: RowId) -> bool {
         self.told.contains(&row)
     }
 
-    /// Records rows that caused a push notification.
+    /// Records stored messages that caused a push notification.
     pub(super) fn tell(&mut self, rows: impl IntoIterator<Item = RowId>) {
         self.told.extend(rows);
         while self.told.len() > MAX_NOTIFIED_ROWS {
@@ -251,8 +254,8 @@ impl OwedRows {
         }
     }
 
-    /// Allows new notifications for the rows of an inactive client that disconnects. It got none while it was
-    /// connected.
+    /// Allows new push notifications for the unconfirmed messages of an inactive client that disconnects. That client
+    /// got no notification while it was connected.
     pub(super) fn allow_renotify(&mut self, gone: &Session) {
         if gone.state() == SessionState::Inactive {
             for row in gone.unconfirmed.iter() {
@@ -261,15 +264,15 @@ impl OwedRows {
         }
     }
 
-    /// Whether this row is confirmed, but the confirmation is not persisted.
+    /// Whether a client has confirmed this stored message, but the confirmation is not persisted yet.
     pub(super) fn is_unpersisted(&self, row: RowId) -> bool {
         self.unnoted.contains(&row)
     }
 }
 
 impl Account {
-    /// Makes a row an offline message. The receiving session gets it if it has not read past it; otherwise a new scan
-    /// starts.
+    /// Makes a stored message an offline message. The session that receives offline messages gets it, unless that
+    /// session has already read past it; then a new scan starts.
     pub(super) fn leave(&mut self, row: RowId) {
         let offline_recipient = self
             .owed
@@ -280,14 +283,14 @@ impl Account {
         self.owed.left |= backlog.is_none_or(|backlog| backlog.after >= Some(row));
     }
 
-    /// Makes an undelivered row an offline message, unless another session has it.
+    /// Makes an undelivered stored message an offline message, unless another session has it.
     pub(super) fn not_confirmed(&mut self, row: RowId) {
         if !self.sessions.have(row) {
             self.leave(row);
         }
     }
 
-    /// Releases the unconfirmed rows and the backlog of an ended session.
+    /// Turns the unconfirmed messages and the backlog of an ended session into offline messages.
     pub(super) fn release_rows(&mut self, ended: &mut Session, step: &mut Step) {
         self.leave_backlog(ended, step);
         for row in ended.unconfirmed.iter() {
@@ -298,23 +301,23 @@ impl Account {
         }
     }
 
-    /// Sets the summary of the owed rows, as read from the log.
+    /// Sets the summary of the unconfirmed stored messages, as read from the message log.
     pub(crate) fn set_owed(&mut self, owed_summary: OwedSummary) {
         self.set_owed_bytes(owed_summary.bytes);
         self.owed.quiet = owed_summary.quiet;
     }
 
-    /// Whether sessions are there, and the log must be searched for rows that none of them has.
+    /// Whether the account has sessions, and its message log must be scanned for messages that none of them has.
     pub(crate) fn needs_offline_scan(&self) -> bool {
         self.owed.left && !self.sessions.is_empty()
     }
 
-    /// Sets the size of the owed rows, as read from the log.
+    /// Sets the total size of the unconfirmed stored messages, as read from the message log.
     pub(super) fn set_owed_bytes(&mut self, bytes: u64) {
         self.owed.bytes = bytes;
     }
 
-    /// Forgets offline messages that a client has deleted, of this total size (XEP-0013 §2.5).
+    /// Forgets offline messages that a client has deleted (XEP-0013 §2.5). `bytes` is their total size.
     pub(super) fn removed(&mut self, rows: &[RowId], bytes: u64) {
         for row in rows {
             self.owed.quiet.remove(row);
@@ -327,7 +330,7 @@ impl Account {
         self.owed.bytes = self.owed.bytes.saturating_sub(bytes);
     }
 
-    /// Handles a client's confirmation of these rows, which are then no longer owed.
+    /// Handles a client's confirmation that it received these stored messages, so that they are not delivered again.
     pub(super) fn confirmed(&mut self, mut rows: Vec<RowId>, step: &mut Step) {
         for row in &rows {
             self.owed.quiet.remove(row);
@@ -345,8 +348,8 @@ impl Account {
         }
     }
 
-    /// Records confirmations that could not be persisted, so that their rows are not delivered again. Beyond a limit,
-    /// the oldest are.
+    /// Records delivery confirmations that could not be persisted, so that their messages are not delivered again.
+    /// Beyond a limit the oldest are forgotten, and those messages may be delivered twice.
     pub fn not_noted(&mut self, rows: Vec<RowId>) {
         let unnoted = &mut self.owed.unnoted;
         unnoted.extend(rows);
@@ -355,19 +358,19 @@ impl Account {
         }
     }
 
-    /// Records that these confirmations are persisted now.
+    /// Records that the delivery confirmations of these messages are now persisted.
     pub fn noted(&mut self, rows: &[RowId]) {
         for row in rows {
             self.owed.unnoted.remove(row);
         }
     }
 
-    /// Whether any confirmation is not persisted yet.
+    /// Whether any delivery confirmation is not persisted yet.
     pub fn has_unnoted(&self) -> bool {
         !self.owed.unnoted.is_empty()
     }
 
-    /// The confirmations that must be written again.
+    /// The ids of the messages whose delivery confirmations must be written again.
     pub fn unnoted(&self) -> Vec<RowId> {
         self.owed.unnoted.iter().copied().collect()
     }

@@ -15,7 +15,7 @@ use crate::labels::Outcome;
 /// The presence state of a session that has become unavailable.
 struct EndedPresence {
     was_available: bool,
-    /// The recipients of its directed presence.
+    /// The recipients of the session's directed presence.
     shared: BTreeSet<Jid>,
     /// The features' state for the session.
     kept: FeatureState,
@@ -57,7 +57,7 @@ impl Account {
         }
     }
 
-    /// Initial presence and its updates (§4.2.2, §4.4.2).
+    /// Handles a client's initial presence or presence update (RFC 6121 §4.2.2, §4.4.2).
     fn available(&mut self, key: &SessionKey, stanza: Stanza, cx: &Context<'_>, step: &mut Step) {
         let Ok(priority) = priority(&stanza) else {
             return step.now().bounce(stanza, Condition::BadRequest);
@@ -98,7 +98,7 @@ impl Account {
                 to: contacts,
             });
         }
-        // §3.1.2: a request that may have got lost is sent again.
+        // RFC 6121 §3.1.2: resend unanswered subscription requests, because they may have been lost.
         for contact in self.sharing(self.roster.unanswered(), cx) {
             let request = Stanza::presence(PresenceType::Subscribe);
             out.route(request.with_from(self.jid.to_jid()).with_to(contact));
@@ -129,7 +129,7 @@ impl Account {
         let jid = &session.key.jid;
         let next = self.sessions.at_mut(jid);
         if let Some(next) = next.filter(|next| next.presence.is_some()) {
-            // Another session has the JID by now, and its presence is newer.
+            // A newer session is available at this JID, so send no unavailable presence and pass the recipients on.
             next.shared.append(&mut ended.shared);
             return;
         }
@@ -164,7 +164,8 @@ impl Account {
             }
             let next = self.sessions.at_mut(&jid);
             if let Some(next) = next.filter(|next| next.presence.is_some()) {
-                // Another session has the JID by now, and its presence is newer.
+                // A newer session is available at this JID, so send no unavailable presence and pass the recipients
+                // on.
                 next.shared.append(&mut shared);
                 continue;
             }
@@ -324,7 +325,8 @@ impl Account {
             match (stanza.kind, &stanza.from) {
                 // §4.6.1
                 (Kind::Presence(PresenceType::Unavailable), Some(from)) => session.unshare(from),
-                // The removal of an earlier session with this address may have come between the join and its answer.
+                // A room's self-presence shows that the session is an occupant. Record the room again, because
+                // unavailable presence for an earlier session with this JID may have removed it since the join.
                 (Kind::Presence(PresenceType::Available), Some(from))
                     if cx.rules.hosts.is_component(from.domain())
                         && room_status::has(stanza, room_status::SELF) =>
@@ -358,7 +360,7 @@ impl Account {
     }
 }
 
-/// The priority of presence (§4.7.2.3); 0 when there is none.
+/// Parses the priority of a presence stanza (RFC 6121 §4.7.2.3); 0 if it has none.
 fn priority(stanza: &Stanza) -> Result<i8, ()> {
     const NAME: &str = "priority";
     if !stanza.has(NAME, ns::CLIENT) {

@@ -14,7 +14,7 @@ use super::{Account, Context};
 const COMPONENT_NS: &str = "jabber:component:accept";
 
 impl Account {
-    /// Whether a component may make this request about the roster (§3).
+    /// Whether a component may make this roster request (XEP-0356 §3).
     pub(super) fn is_privileged(&self, from: &Jid, kind: Kind, cx: &Context<'_>) -> bool {
         let privileges = self.host(cx).and_then(|host| host.privileges(from));
         privileges.is_some_and(|it| match kind {
@@ -43,7 +43,7 @@ impl Account {
         (contact.domain() == from.domain()).then_some(state)
     }
 
-    /// Sends roster pushes to privileged components (§3.4).
+    /// Sends roster pushes to privileged components (XEP-0356 §3.4).
     pub(super) fn push_to_components(
         &mut self,
         update: &RosterUpdate,
@@ -72,8 +72,8 @@ impl Account {
         }
     }
 
-    /// Sends a component's message on behalf of an account or the host (§4.1). `None` if the stanza is no such
-    /// request.
+    /// Sends a component's message on behalf of an account or the host (XEP-0356 §4.1). `None` if the stanza is no
+    /// such request.
     pub(super) fn send_for(
         &self,
         stanza: &Stanza,

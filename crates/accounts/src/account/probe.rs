@@ -20,7 +20,7 @@ impl Account {
         }
     }
 
-    /// Handles a probe stanza. One with a payload is offered to the features first.
+    /// Handles a presence probe. A probe with a payload is offered to the features first.
     pub(super) fn probe(&mut self, stanza: &Stanza, cx: &Context<'_>, step: &mut Step) {
         let is_plain = stanza.names().is_empty() || !self.exists();
         let asked = || cx.rules.features.probed(stanza, self.view(cx));
@@ -57,7 +57,7 @@ impl Account {
             return out.route(mirror_id(answer, stanza));
         }
         if to.is_full() {
-            // Only whether this one resource is available (§4.3.2, last paragraph).
+            // A probe to a full JID reveals only whether that resource is available (RFC 6121 §4.3.2, last paragraph).
             let available = self
                 .sessions
                 .at(to)
@@ -89,7 +89,7 @@ impl Account {
         self.is_own(jid) || self.roster.is_subscriber(jid)
     }
 
-    /// `unsubscribed`, from one bare JID to the other (§4.3.2, rule 1).
+    /// Builds `unsubscribed` presence from the account's bare JID to that of `to` (RFC 6121 §4.3.2, rule 1).
     fn unsubscribed(&self, to: &Jid) -> Stanza {
         Stanza::presence(PresenceType::Unsubscribed)
             .with_from(self.jid.to_jid())

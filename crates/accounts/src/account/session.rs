@@ -19,53 +19,55 @@ use crate::labels::{Outcome, SessionState};
 /// be notified when the session ends.
 const MAX_DIRECTED_RECIPIENTS: usize = 1000;
 
-/// Maximum deliveries held until a session unbinds. Further ones bounce.
+/// Maximum deliveries held for a closing session until it unbinds. Further ones bounce.
 const MAX_HELD_DELIVERIES: usize = 1000;
 
-/// Maximum bytes held until a session unbinds.
+/// Maximum bytes held for a closing session until it unbinds.
 const MAX_HELD_BYTES: usize = 1024 * 1024;
 
 /// Maximum unanswered queries to one client.
 const MAX_PENDING_QUERIES: usize = 4;
 
-/// A bound resource: a connected resource (RFC 6120 §7.1).
+/// The state that an account keeps for one connected resource (RFC 6120 §7.1).
 #[derive(Debug)]
 pub(crate) struct Session {
-    /// Its full JID and identity.
+    /// The session's full JID and id.
     pub(crate) key: SessionKey,
-    /// Which client of the account has it, if that is known.
+    /// The id of the client that owns the session, if known.
     pub(crate) client: Option<ClientId>,
-    /// It asked for the roster: an interested resource (RFC 6121 §2.2).
+    /// Whether the client has requested the roster, which makes it an interested resource (RFC 6121 §2.2).
     pub(crate) interested: bool,
-    /// Its last broadcast presence while it is an available resource (RFC 6121 §4.1).
+    /// The session's last broadcast presence, while it is an available resource (RFC 6121 §4.1).
     pub(crate) presence: Option<Presence>,
-    /// The highest priority that it ever had.
+    /// The highest presence priority that the session has ever had.
     pub(super) highest: i8,
-    /// When it first became available, counted in changes of availability of the account.
+    /// When the session first became available, as a value of the account's counter of presence changes.
     pub(super) available_since: Option<u64>,
-    /// The recipients of its directed presence (RFC 6121 §4.6).
+    /// The recipients of the session's directed presence (RFC 6121 §4.6).
     pub(super) shared: BTreeSet<Jid>,
     /// Deliveries held since the session began to close.
     pub(super) held: Option<Box<HeldDeliveries>>,
-    /// It has no connection, and waits for its client (XEP-0198 §5).
+    /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(super) detached: bool,
-    /// Whether its connected client is active or inactive (XEP-0352).
+    /// Whether the connected client is active or inactive (XEP-0352).
     pub(super) client_state: ClientState,
-    /// Further evidence of user activity.
+    /// Evidence, besides the client state, that the user is actively using the client.
     pub(super) attention: Attention,
-    /// It is moving to another node. Its messages wait in the log until it has registered there, or stays.
+    /// Whether the session is moving to another node. Its messages wait in the message log until it has registered
+    /// there, or the move is cancelled.
     pub(super) suspended: bool,
-    /// Its feature state, which few sessions have.
+    /// The session's feature state. Allocated on first use, because few sessions have any.
     pub(super) dialogue: Option<Box<SessionFeatures>>,
-    /// The last row of the log when it was bound: older ones were not for it.
+    /// The id of the newest stored message when the session was bound. Messages up to it were not routed to the
+    /// session.
     pub(super) after: Option<RowId>,
-    /// Delivered rows that its client has not confirmed.
+    /// Stored messages that were delivered to the session and that its client has not confirmed.
     pub(super) unconfirmed: UnconfirmedRows,
-    /// Rows that it has yet to receive from the log.
+    /// Stored messages that the session has yet to receive from the message log.
     pub(super) backlog: Option<Box<Backlog>>,
 }
 
-/// Deliveries that wait until a session has unbound.
+/// Deliveries for a closing session, which are rerouted once it has unbound.
 #[derive(Debug, Default)]
 pub(super) struct HeldDeliveries {
     deliveries: Vec<Delivery>,
@@ -75,9 +77,9 @@ pub(super) struct HeldDeliveries {
 /// A session's push topics, pending queries and feature state.
 #[derive(Debug, Default)]
 pub(crate) struct SessionFeatures {
-    /// The topics that it gets pushes about.
+    /// The topics, such as carbons or the block list, about which the session gets pushes.
     pub(super) topics: Vec<Cow<'static, str>>,
-    /// Questions that its client has not answered: their ids and tags.
+    /// The ids and tags of the server's queries that the client has not answered.
     pub(super) questions: VecDeque<(Arc<str>, String)>,
     /// The features' state for the session.
     pub(super) kept: FeatureState,
@@ -86,11 +88,11 @@ pub(crate) struct SessionFeatures {
 /// The presence of an available resource.
 #[derive(Debug)]
 pub(crate) struct Presence {
-    /// As the client sent it, with `from` and without `to`.
+    /// The presence stanza as the client sent it, with `from` and without `to`.
     pub(crate) stanza: Stanza,
-    /// Its priority (RFC 6121 §4.7.2.3).
+    /// The priority of the presence (RFC 6121 §4.7.2.3).
     pub(crate) priority: i8,
-    /// When it got that priority, counted in changes of availability of the account.
+    /// When the session got this priority, as a value of the account's counter of presence changes.
     pub(crate) since: u64,
 }
 
@@ -142,7 +144,7 @@ impl Session {
         }
     }
 
-    /// Delivers an inbound stanza, and counts it as settled.
+    /// Delivers an inbound stanza to the session, and counts it as delivered in the metrics.
     pub(crate) fn pass(&mut self, stanza: Stanza, out: &mut Effects) {
         out.settled(stanza.kind, Outcome::Local);
         self.give(stanza, out);
@@ -153,22 +155,22 @@ impl Session {
         self.held.get_or_insert_default();
     }
 
-    /// Whether it is closing and accepts no more deliveries.
+    /// Whether the session is closing and accepts no more deliveries.
     pub(crate) fn is_held(&self) -> bool {
         self.held.is_some()
     }
 
-    /// Whether it has no connection, and waits for its client (XEP-0198 §5).
+    /// Whether the session has lost its connection, and waits for its client to resume (XEP-0198 §5).
     pub(crate) fn is_detached(&self) -> bool {
         self.detached
     }
 
-    /// Whether its client is connected and active.
+    /// Whether the session's client is connected and active.
     pub(crate) fn is_active(&self) -> bool {
         self.state() == SessionState::Active
     }
 
-    /// Its state, as the metrics count it.
+    /// Whether the session is active, inactive or detached, as a label for the metrics.
     pub(crate) fn state(&self) -> SessionState {
         if self.detached {
             SessionState::Detached
@@ -196,17 +198,17 @@ impl Session {
         held.deliveries
     }
 
-    /// The priority of an available resource.
+    /// The session's presence priority; `None` unless it is available.
     pub(crate) fn priority(&self) -> Option<i8> {
         self.presence.as_ref().map(|presence| presence.priority)
     }
 
-    /// Whether it is available with a priority of at least 0, so that it gets messages to the bare JID.
+    /// Whether the session is available with a priority of at least 0, so that it gets messages to the bare JID.
     pub(crate) fn takes_messages(&self) -> bool {
         self.priority().is_some_and(|priority| priority >= 0)
     }
 
-    /// Remembers that `to` gets directed presence, unless there are too many (RFC 6121 §4.6.1).
+    /// Adds a recipient of directed presence (RFC 6121 §4.6.1). Returns false if the session has too many.
     pub(crate) fn share_with(&mut self, to: &Jid) -> bool {
         let fits = self.shared.len() < MAX_DIRECTED_RECIPIENTS || self.shared.contains(to);
         if fits {
@@ -215,7 +217,7 @@ impl Session {
         fits
     }
 
-    /// Forgets that this address got directed presence.
+    /// Removes an address from the recipients of the session's directed presence.
     pub(crate) fn unshare(&mut self, with: &Jid) {
         self.shared.remove(with);
     }
@@ -245,18 +247,18 @@ impl Session {
         }
     }
 
-    /// Its feature state, created on first use.
+    /// The session's feature state, created on first use.
     pub(crate) fn dialogue(&mut self) -> &mut SessionFeatures {
         self.dialogue.get_or_insert_default()
     }
 
-    /// Whether it gets pushes about a topic.
+    /// Whether the session gets pushes about a topic.
     pub(crate) fn follows(&self, topic: &str) -> bool {
         let dialogue = self.dialogue.as_ref();
         dialogue.is_some_and(|dialogue| dialogue.topics.iter().any(|followed| followed == topic))
     }
 
-    /// Unsubscribes it from pushes about a topic.
+    /// Unsubscribes the session from pushes about a topic.
     pub(crate) fn unfollow(&mut self, topic: &str) {
         if let Some(dialogue) = &mut self.dialogue {
             dialogue.topics.retain(|followed| followed != topic);
@@ -270,7 +272,7 @@ impl Session {
         questions.remove(at).map(|(_, tag)| tag)
     }
 
-    /// Ends its presence. Returns whether it was available, and the recipients of its directed presence.
+    /// Makes the session unavailable. Returns whether it was available, and the recipients of its directed presence.
     pub(crate) fn end_presence(&mut self) -> (bool, BTreeSet<Jid>) {
         (
             self.presence.take().is_some(),
@@ -278,13 +280,13 @@ impl Session {
         )
     }
 
-    /// Its nickname in the room at the bare address of `room`, going by its directed presence.
+    /// The session's nickname in `room`, derived from the directed presence that it sent there.
     pub(crate) fn nickname_in(&self, room: &Jid) -> Option<&str> {
         let mut shared = self.shared.iter();
         shared.find_map(|to| to.resource().filter(|_| to.bare_str() == room.bare_str()))
     }
 
-    /// Whether it sent directed presence to this address, or to its account.
+    /// Whether the session sent directed presence to this JID, or to its bare JID.
     pub(crate) fn shares_with(&self, jid: &Jid) -> bool {
         self.shared.contains(jid.as_str()) || self.shared.contains(jid.bare_str())
     }
@@ -335,8 +337,10 @@ impl SessionFeatures {
     }
 }
 
-/// Bounces a request to a closing session (RFC 6121 §8.5.3.2.3). It must not be held: its sender's node counts it as
-/// settled, and would not answer it if this node crashed.
+/// Bounces an IQ request to a closing session (RFC 6121 §8.5.3.2.3).
+///
+/// The request must not be held: its sender's node treats it as delivered, and would not answer it if this node
+/// crashed.
 pub(super) fn refuse_request(request: Stanza, out: &mut Effects) {
     // A request without a sender is a roster push, which needs no answer.
     if request.from.is_some() {

@@ -82,7 +82,7 @@ impl Sessions {
         self.list.iter().find(|session| session.key.jid == *jid)
     }
 
-    /// Whether this row was or will be delivered to any session.
+    /// Whether this stored message was delivered to any session, or waits in any backlog.
     pub(super) fn have(&self, row: RowId) -> bool {
         self.list.iter().any(|session| session.has(row))
     }
@@ -94,7 +94,7 @@ impl Sessions {
             .filter_map(|session| Some((session, session.presence.as_ref()?)))
     }
 
-    /// Hands a stanza to all available resources.
+    /// Delivers a stanza to all available resources.
     pub(crate) fn give_available(&mut self, stanza: &Stanza, out: &mut Effects) {
         for session in self
             .list
@@ -105,14 +105,14 @@ impl Sessions {
         }
     }
 
-    /// Hands a stanza to all interested resources.
+    /// Delivers a stanza to all resources that have requested the roster.
     pub(crate) fn give_interested(&mut self, stanza: &Stanza, out: &mut Effects) {
         for session in self.list.iter_mut().filter(|session| session.interested) {
             session.give(stanza.clone(), out);
         }
     }
 
-    /// Makes a resource available, with this presence; `true` if it was not (RFC 6121 §4.2).
+    /// Makes a resource available with this presence. Returns `true` if this is its initial presence (RFC 6121 §4.2).
     pub(crate) fn set_available(&mut self, id: SessionId, stanza: Stanza, priority: i8) -> bool {
         self.changes += 1;
         let since = self.changes;

@@ -18,7 +18,7 @@ impl Account {
         cx: &Context<'_>,
         step: &mut Step,
     ) {
-        // The client of another session may have confirmed it in the meantime.
+        // Skip a stored message that the client of another session has confirmed in the meantime.
         let is_owed = |row: &RowId| ended.is_none_or(|it| it.unconfirmed.contains(*row));
         let row = |delivery: &Delivery| {
             let row = delivery.custody.row().filter(is_owed)?;
@@ -46,7 +46,7 @@ impl Account {
         let stanza = delivery.stanza;
         match delivery.custody {
             Custody::Session => {}
-            // It is still in the log, and will be read again.
+            // The message is still in the message log, and will be read from there again.
             Custody::Log(row) => {
                 self.not_confirmed(row);
                 return self.returned_before(row);
@@ -78,8 +78,8 @@ impl Account {
         if to_bare && kind == MessageType::Headline {
             return step.now().ignore(&stanza);
         }
-        // A later session with the same JID is not the occupant. It gets the room's history when it joins, and an error
-        // would remove it from the room.
+        // A later session with the same JID is not the occupant. It gets the room's history when it joins, and an
+        // error would remove it from the room.
         let has_successor = || {
             stanza
                 .to

@@ -1,5 +1,5 @@
-//! Queues unlogged messages for a session that is behind in the log, so that they do not overtake earlier messages
-//! (RFC 6120 §10.1).
+//! Queues unstored messages for a session that is behind in the message log, so that they do not overtake earlier
+//! messages (RFC 6120 §10.1).
 
 use std::collections::VecDeque;
 
@@ -10,15 +10,15 @@ use super::Account;
 use super::effect::Effects;
 use super::session::Session;
 
-/// Limits of the queue, in messages and bytes. Beyond them all messages are delivered at once, early rather than
-/// never.
+/// Limits of the queue, in messages and bytes. Beyond them all queued messages are delivered at once: out of order is
+/// better than lost.
 const MAX_MESSAGES: usize = 1000;
 const MAX_BYTES: usize = 1024 * 1024;
 
-/// Messages outside the log that queue behind a session's backlog, in order.
+/// Unstored messages that queue behind a session's backlog, in order.
 #[derive(Debug, Default)]
 pub(super) struct UnloggedQueue {
-    /// Each with the first row for the session that came after it, once there is one.
+    /// Each message with the id of the first stored message for the session that followed it, once there is one.
     messages: VecDeque<(Option<RowId>, Stanza)>,
     bytes: usize,
 }
@@ -52,14 +52,14 @@ impl UnloggedQueue {
         self.messages.push_back((None, message));
     }
 
-    /// Records that `row` follows all queued messages.
+    /// Records that the stored message `row` follows all messages that are queued now.
     pub(super) fn precede(&mut self, row: RowId) {
         let unmarked = self.messages.iter_mut().rev();
         let unmarked = unmarked.take_while(|(before, _)| before.is_none());
         unmarked.for_each(|(before, _)| *before = Some(row));
     }
 
-    /// The next message that comes before this row.
+    /// Takes the next queued message, if it must be delivered before the stored message `row`.
     fn next_before(&mut self, row: RowId) -> Option<Stanza> {
         let (before, _) = self.messages.front()?;
         before.filter(|before| *before <= row)?;
@@ -72,7 +72,7 @@ impl UnloggedQueue {
 // === impl Session ===
 
 impl Session {
-    /// Delivers an unlogged message behind the session's backlog.
+    /// Delivers an unstored message to the session, after its backlog if it has one.
     ///
     /// Room messages skip the queue, to stay in order with the room's presence. So do errors, or the client might
     /// assume that its message was delivered.
@@ -94,7 +94,7 @@ impl Session {
         self.give(message, out);
     }
 
-    /// Delivers the queued messages that precede this row.
+    /// Delivers the queued messages that precede the stored message `row`.
     pub(super) fn give_unlogged_before(&mut self, row: RowId, out: &mut Effects) {
         while let Some(message) = self
             .backlog
@@ -119,7 +119,8 @@ impl Session {
 // === impl Account ===
 
 impl Account {
-    /// Keeps messages that a session returned before this row ahead of it for the next session too.
+    /// Orders the unstored messages that a session returned before the stored message `row`, so that the next session
+    /// also gets them first.
     pub(super) fn returned_before(&mut self, row: RowId) {
         let offline_recipient = self
             .owed

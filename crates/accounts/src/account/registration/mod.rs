@@ -19,7 +19,7 @@ use super::effect::{Effect, Step};
 use super::{Account, Context, Existence};
 use record::{AccountMessage, FeatureStateMessage, SessionMessage};
 
-/// Decodes the sessions that earlier versions saved in one record for the account.
+/// Decodes the legacy record in which earlier versions saved all sessions of an account.
 pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, StoreError> {
     let AccountMessage { sessions, kept } = AccountMessage::from_record(known)?;
     let read = |mut message: SessionMessage| {
@@ -41,7 +41,8 @@ pub fn written_by_earlier_versions(known: &[u8]) -> Result<Vec<Registration>, St
 }
 
 impl Account {
-    /// The serialised state of a session, and the rows that its client has not confirmed.
+    /// Serialises the state of a session, and returns it with the ids of the messages that its client has not
+    /// confirmed.
     pub fn state(&self, id: SessionId) -> Option<(Bytes, Vec<RowId>)> {
         let session = self.sessions.get(id)?;
         let mut message = session::write(session, &self.kept, self.pushes);
@@ -67,7 +68,8 @@ impl Account {
             .collect()
     }
 
-    /// Registers sessions with this home. A known session gets the rows that another home has delivered meanwhile.
+    /// Registers sessions with this home. For a session that is already known, adds the messages that another home has
+    /// delivered to it meanwhile.
     ///
     /// If state that a filter needs cannot be read, the session is closed and its client binds again.
     pub(super) fn register(
@@ -136,7 +138,7 @@ impl Account {
     /// Restores a session, and then the feature state of the session and the account.
     fn read(&mut self, key: SessionKey, state: &[u8], cx: &Context<'_>) -> Result<(), StoreError> {
         if state.is_empty() {
-            // Its home crashed before it sent any state.
+            // The session's previous home crashed before it sent any state, so the session starts with none.
             self.sessions.add(key);
             return Ok(());
         }

@@ -9,7 +9,7 @@ use rookery_storage::record::{Record, RecordError};
 /// other fields are reloaded from the store.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct AccountMessage {
-    /// In the order in which they were bound.
+    /// The account's sessions, in the order in which they were bound.
     #[prost(message, repeated, tag = "2")]
     pub(super) sessions: Vec<SessionMessage>,
     #[prost(message, repeated, tag = "7")]
@@ -19,10 +19,10 @@ pub(super) struct AccountMessage {
 /// The state that the home of an account keeps for a session.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct SessionMessage {
-    /// Only in an [`AccountMessage`].
+    /// The session's full JID. Set only inside an [`AccountMessage`].
     #[prost(string, tag = "1")]
     pub(super) jid: String,
-    /// Only in an [`AccountMessage`].
+    /// The session's id. Set only inside an [`AccountMessage`].
     #[prost(fixed64, tag = "2")]
     pub(super) id: u64,
     #[prost(bytes = "vec", optional, tag = "3")]
@@ -43,25 +43,25 @@ pub(super) struct SessionMessage {
     pub(super) questions: Vec<QuestionMessage>,
     #[prost(message, repeated, tag = "13")]
     pub(super) kept: Vec<FeatureStateMessage>,
-    /// Only in an [`AccountMessage`].
+    /// The messages that the client has not confirmed. Set only inside an [`AccountMessage`].
     #[prost(message, repeated, tag = "14")]
     pub(super) unconfirmed: Vec<RowMessage>,
-    /// Absent unless the session is behind in the log.
+    /// The session's backlog. Absent unless the session has yet to catch up with the message log.
     #[prost(message, optional, tag = "15")]
     pub(super) backlog: Option<BacklogMessage>,
-    /// Its client is inactive (XEP-0352).
+    /// Whether the session's client is inactive (XEP-0352).
     #[prost(bool, tag = "16")]
     pub(super) inactive: bool,
     /// The account's feature state that is not in the store.
     #[prost(message, repeated, tag = "17")]
     pub(super) of_account: Vec<FeatureStateMessage>,
-    /// How many roster pushes its account has made.
+    /// The number of roster pushes that the account has sent, from which push ids are made.
     #[prost(uint64, tag = "18")]
     pub(super) pushes: u64,
-    /// The last row of the log when it was bound.
+    /// The id of the newest entry in the message log when the session was bound.
     #[prost(message, optional, tag = "19")]
     pub(super) after: Option<RowMessage>,
-    /// When the last resource of its account became unavailable, in unix milliseconds.
+    /// When the account's last resource became unavailable, in unix milliseconds.
     #[prost(uint64, optional, tag = "20")]
     pub(super) last_unavailable: Option<u64>,
 }
@@ -85,17 +85,17 @@ pub(super) struct QuestionMessage {
 /// The backlog of a session.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct BacklogMessage {
-    /// Rows routed to the session: `own` if no client has confirmed them, `had` if one has.
+    /// Stored messages routed to the session that no client has confirmed. `had` lists those that one has.
     #[prost(message, repeated, tag = "2")]
     pub(super) own: Vec<RowMessage>,
     #[prost(message, repeated, tag = "3")]
     pub(super) had: Vec<RowMessage>,
-    /// Messages that are in no log, in order.
+    /// Unstored messages that queue behind the backlog, in order.
     #[prost(message, repeated, tag = "4")]
     pub(super) unlogged: Vec<UnloggedMessage>,
 }
 
-/// A message that is in no log, and the row that comes after it.
+/// An unstored message in a backlog, with the id of the stored message that follows it.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct UnloggedMessage {
     #[prost(message, optional, tag = "1")]
@@ -104,7 +104,7 @@ pub(super) struct UnloggedMessage {
     pub(super) xml: Vec<u8>,
 }
 
-/// The halves of the id of a row.
+/// The id of an entry in the message log, split into its two halves.
 #[derive(Clone, Copy, PartialEq, Message)]
 pub(super) struct RowMessage {
     #[prost(uint64, tag = "1")]

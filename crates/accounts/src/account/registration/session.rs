@@ -82,7 +82,7 @@ pub(super) fn read(
     Ok((session, message.kept))
 }
 
-/// The presence of a session, if it is available: as it was broadcast, and its priority.
+/// Decodes a session's last broadcast presence and its priority.
 pub(super) fn presence(message: &PresenceMessage) -> Result<(Stanza, i8), RecordError> {
     Ok((stanza(message.xml.clone())?, priority(message.priority)?))
 }
@@ -106,7 +106,7 @@ fn write_unlogged((before, message): &(Option<RowId>, Stanza)) -> UnloggedMessag
     }
 }
 
-/// Restores a backlog, which rereads the log from the start.
+/// Restores a session's backlog, which then rereads the message log from the start.
 fn read_backlog(message: BacklogMessage) -> Result<Backlog, RecordError> {
     let own = message.own.into_iter().map(|row| (row.into(), false));
     let had = message.had.into_iter().map(|row| (row.into(), true));

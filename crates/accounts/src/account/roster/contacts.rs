@@ -9,7 +9,7 @@ use rookery_storage::{RosterItem, Subscription};
 /// Terminates a string. XML does not allow this character (XML 1.0 §2.2), so no string contains it.
 const TERMINATOR: char = '\0';
 
-/// Contacts and requests, in the order of their addresses.
+/// The roster's contacts and pending subscription requests, sorted by JID.
 #[derive(Debug, Default)]
 pub(super) struct Contacts {
     entries: Vec<Entry>,
@@ -23,7 +23,7 @@ pub(super) struct Contacts {
 /// The fixed-size fields of a contact.
 #[derive(Debug)]
 struct Entry {
-    /// The offset of its strings in `texts`.
+    /// The offset of the contact's strings in `texts`.
     start: u32,
     subscription: Subscription,
     pending_out: bool,
@@ -36,7 +36,7 @@ struct Entry {
 #[derive(Clone, Copy)]
 pub(super) struct Contact<'a> {
     entry: &'a Entry,
-    /// Its texts, and those of all that follow.
+    /// The shared string buffer, from the start of this contact's strings to its end.
     texts: &'a str,
     requests: &'a BTreeMap<BareJid, Vec<u8>>,
 }
@@ -44,7 +44,7 @@ pub(super) struct Contact<'a> {
 // === impl Contacts ===
 
 impl Contacts {
-    /// The contact of this address.
+    /// Looks up the contact with this bare JID.
     pub(super) fn get(&self, jid: &str) -> Option<Contact<'_>> {
         let at = self.find(jid).ok()?;
         self.entries.get(at).map(|entry| self.view(entry))
@@ -54,7 +54,7 @@ impl Contacts {
         self.entries.iter().map(|entry| self.view(entry))
     }
 
-    /// The requests that wait for an answer.
+    /// The serialised subscription requests that the user has not answered.
     pub(super) fn requests(&self) -> impl ExactSizeIterator<Item = &Vec<u8>> {
         self.requests.values()
     }
@@ -66,7 +66,7 @@ impl Contacts {
         self.shrink();
     }
 
-    /// Removes an item, if it is there.
+    /// Removes the contact with this JID, if there is one.
     pub(super) fn remove(&mut self, jid: &BareJid) {
         let Ok(at) = self.find(jid.as_str()) else {
             return;
@@ -197,7 +197,7 @@ impl<'a> Contact<'a> {
         self.requests.get(self.jid())
     }
 
-    /// The name, which may be empty, and the groups.
+    /// The contact's name, which may be empty, followed by its groups.
     pub(super) fn labels(self) -> impl Iterator<Item = &'a str> {
         let mut texts = self.texts().skip(1);
         let name = texts.next();

@@ -18,11 +18,11 @@ pub(super) enum RosterSet {
 /// A contact, as given in a roster set.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Contact {
-    /// Its address.
+    /// The contact's bare JID.
     pub(super) jid: BareJid,
-    /// Its name; an empty one counts as none (§2.4.1).
+    /// The contact's name; an empty name counts as none (RFC 6121 §2.4.1).
     pub(super) name: Option<String>,
-    /// Its groups.
+    /// The roster groups that the contact belongs to.
     pub(super) groups: Vec<String>,
 }
 
@@ -32,7 +32,8 @@ pub(super) fn parse_set(query: &Element, config: &Config) -> Result<RosterSet, S
         .children()
         .filter(|child| child.is("item", ns::ROSTER));
     let (Some(item), None) = (items.next(), items.next()) else {
-        return Err(StanzaError::new(Condition::BadRequest).with_text("exactly one item is needed"));
+        let error = StanzaError::new(Condition::BadRequest);
+        return Err(error.with_text("a roster set must contain exactly one item"));
     };
     let jid = item.attribute("jid").ok_or(Condition::BadRequest)?;
     let jid = Jid::parse(jid).map_err(|_| Condition::JidMalformed)?.bare();
@@ -122,7 +123,7 @@ fn subscription_name(subscription: Subscription) -> &'static str {
     }
 }
 
-/// Bytes of the name and the groups of a contact.
+/// The total size of a contact's name and groups, in bytes.
 pub(super) fn text_bytes(item: &RosterItem) -> usize {
     let groups = item.groups.iter().map(String::len);
     item.name.as_ref().map_or(0, String::len) + groups.sum::<usize>()

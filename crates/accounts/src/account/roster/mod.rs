@@ -15,7 +15,7 @@ use super::{Account, Context, durable};
 use contacts::{Contact, Contacts};
 pub(super) use item::removal;
 
-/// Removed contacts that are remembered for clients with an older version (§2.6).
+/// How many removed contacts are remembered for clients that have an older roster version (RFC 6121 §2.6).
 const MAX_TOMBSTONES: usize = 100;
 
 /// The roster of one account.
@@ -24,7 +24,7 @@ pub(super) struct Roster {
     version: u64,
     floor: u64,
     contacts: Contacts,
-    /// In the order of their versions.
+    /// Recently removed contacts, in the order of the roster versions that removed them.
     tombstones: Vec<Tombstone>,
 }
 
@@ -68,22 +68,22 @@ impl Roster {
         self.contacts.get(contact.as_str()).map(Contact::to_item)
     }
 
-    /// The contact that clients see.
+    /// Looks up a contact that is visible to clients, which excludes one that only has a pending request.
     fn listed(&self, contact: &BareJid) -> Option<RosterItem> {
         self.get(contact).filter(|item| item.listed)
     }
 
-    /// The contacts that clients see.
+    /// Iterates over the contacts that are visible to clients.
     fn all_listed(&self) -> impl Iterator<Item = Contact<'_>> {
         self.contacts.iter().filter(|contact| contact.is_listed())
     }
 
-    /// How many contacts clients see.
+    /// The number of contacts that are visible to clients.
     pub(super) fn listed_count(&self) -> usize {
         self.all_listed().count()
     }
 
-    /// How many requests wait for an answer.
+    /// The number of inbound subscription requests that the user has not answered.
     pub(super) fn request_count(&self) -> usize {
         self.contacts.requests().len()
     }
@@ -144,13 +144,13 @@ impl Roster {
         wanted.map(|contact| contact.to_bare_jid().into())
     }
 
-    /// The requests that wait for an answer of the account (§3.1.3).
+    /// The inbound subscription requests that the user has not answered (RFC 6121 §3.1.3).
     pub(super) fn requests(&self) -> impl Iterator<Item = Stanza> {
         let stored = self.contacts.requests();
         stored.filter_map(|xml| match durable::read(xml.clone()) {
             Ok(stanza) => Some(stanza),
             Err(error) => {
-                tracing::error!(%error, "a stored subscription request cannot be read");
+                tracing::error!(%error, "a stored subscription request cannot be read, and is not delivered");
                 None
             }
         })
@@ -178,12 +178,12 @@ impl Roster {
         self.update(account, version, RosterWrite::Put(item))
     }
 
-    /// The update that removes an item that no client saw.
+    /// Prepares an update that removes an item that was never visible to clients, and so needs no new version.
     pub(super) fn forget(&self, account: &BareJid, contact: &BareJid) -> RosterUpdate {
         self.update(account, self.version, RosterWrite::Forget(contact.clone()))
     }
 
-    /// The update that removes a contact, with this new version.
+    /// Prepares an update that removes a contact and gives the roster the new `version`.
     fn remove(&self, account: &BareJid, contact: &BareJid, version: u64) -> RosterUpdate {
         let tombstone = Tombstone {
             jid: contact.clone(),
@@ -209,7 +209,7 @@ impl Roster {
         }
     }
 
-    /// Applies an update that is durable.
+    /// Applies an update to the roster in memory, after the store has made it durable.
     pub(super) fn apply(&mut self, update: RosterUpdate) {
         self.version = update.version;
         self.floor = update.floor;
@@ -272,7 +272,7 @@ impl Roster {
 }
 
 impl Account {
-    /// The version that the roster has with its next change.
+    /// The version that the roster gets with its next change.
     pub(super) fn next_version(&self, cx: &Context<'_>) -> u64 {
         version::next(self.roster.version, cx.now, self.ingress.home())
     }
@@ -323,7 +323,7 @@ pub(super) fn has_to(subscription: Subscription) -> bool {
     matches!(subscription, Subscription::To | Subscription::Both)
 }
 
-/// An empty, unlisted item.
+/// Creates an empty roster item that is not visible to clients.
 pub(super) fn blank(jid: BareJid) -> RosterItem {
     RosterItem {
         jid,

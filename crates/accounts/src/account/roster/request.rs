@@ -13,7 +13,7 @@ use crate::decide::{Destination, decide};
 use crate::labels::Outcome;
 
 impl Account {
-    /// A request about the roster. Only the account itself may make one (§2.1.5).
+    /// Handles a roster get or set. Only the account itself or a privileged component may send one (RFC 6121 §2.1.5).
     pub(in crate::account) fn roster_request(
         &mut self,
         request: Stanza,
@@ -42,7 +42,7 @@ impl Account {
 
     /// Answers a roster get (§2.1.4, §2.2, §2.6.3).
     fn roster_get(&mut self, request: Stanza, query: &Element, out: &mut Effects) {
-        // §2.1.3. Other children are extensions, such as <annotate/> (XEP-0405), and are ignored.
+        // RFC 6121 §2.1.3 forbids items in a roster get. Other children, such as <annotate/> (XEP-0405), are ignored.
         if query.child("item", ns::ROSTER).is_some() {
             return out.bounce(request, Condition::BadRequest);
         }

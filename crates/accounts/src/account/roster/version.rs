@@ -8,14 +8,14 @@ use std::hash::{DefaultHasher, Hasher};
 
 use super::contacts::Contacts;
 
-/// Set in all current versions. Earlier releases counted from 1 for each account.
+/// The bit that is set in every unique roster version. Earlier releases counted versions from 1 for each account.
 const UNIQUE_BIT: u64 = 1 << 52;
 
-/// Bits of the number of the home.
+/// How many bits of a roster version come from the home's random number.
 const HOME_BITS: u32 = 10;
 
-/// The version of a change at this time, in unix milliseconds, by the home with this number; it is greater than
-/// `before`.
+/// Generates a roster version greater than `before`, from the time `now` in unix milliseconds and the home's random
+/// number.
 pub(super) fn next(before: u64, now: u64, home: u64) -> u64 {
     let made = (now << HOME_BITS) | (home & ((1 << HOME_BITS) - 1));
     let made = UNIQUE_BIT | (made & (UNIQUE_BIT - 1));
@@ -27,7 +27,7 @@ pub(super) fn is_unique(version: u64) -> bool {
     version & UNIQUE_BIT != 0
 }
 
-/// The version of a roster without a unique one: a hash of its contacts.
+/// Derives a version from a hash of the contacts, for a roster that has no unique version yet.
 pub(super) fn of_contacts(contacts: &Contacts) -> u64 {
     let mut hasher = DefaultHasher::new();
     for contact in contacts.iter().filter(|contact| contact.is_listed()) {

@@ -10,7 +10,7 @@ use rookery_stanza::{BareJid, Jid, PresenceType, Stanza};
 use crate::account::{Account, Context};
 
 impl Account {
-    /// Whether the sender of a stored request is still blocked neither by the operator nor by the user.
+    /// Whether a stored subscription request may still be shown: neither the operator nor the user blocks its sender.
     pub(in crate::account) fn is_request_allowed(
         &self,
         request: &Stanza,
@@ -20,7 +20,7 @@ impl Account {
         !request.from.as_ref().is_some_and(is_blocked) && self.still_passes_filters(request, cx)
     }
 
-    /// Picks the requests to drop for one from `newcomer`. Empty if the new request has to be refused.
+    /// Picks the pending requests to drop to make room for one from `newcomer`. Empty if the new one must be refused.
     ///
     /// All requests of blocked senders go first. Requests of roster contacts are never dropped.
     pub(super) fn requests_to_evict(&self, newcomer: &BareJid, cx: &Context<'_>) -> Vec<BareJid> {

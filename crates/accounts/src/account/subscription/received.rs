@@ -12,7 +12,7 @@ use crate::account::roster::blank;
 use crate::account::{Account, Context};
 use crate::labels::Outcome;
 
-/// Maximum size of a stored request. Of a larger one only the addresses are stored (§3.1.3, security warning).
+/// Maximum size of a stored subscription request. For a larger one only the addresses are stored (RFC 6121 §3.1.3).
 const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
 impl Account {

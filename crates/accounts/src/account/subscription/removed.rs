@@ -25,7 +25,7 @@ pub(in crate::account) fn removed_contacts(account: &BareJid, records: &[Datum])
         .collect()
 }
 
-/// Builds the stanza that notifies `to` of the removal of `contact`. An account is also notified of its own removal.
+/// Builds the stanza that notifies `to` that the account `contact` was removed. `to` may be that account itself.
 pub fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
     let host = Jid::from_parts(None, contact.domain(), None).ok()?;
     let notice = Stanza::presence(PresenceType::Unsubscribed);
@@ -33,7 +33,7 @@ pub fn notice(contact: &BareJid, to: &BareJid) -> Option<Stanza> {
     Some(notice.with_from(host).with_to(to.to_jid()))
 }
 
-/// The contact whose account is removed, if this is a notice of it.
+/// The contact whose account was removed, if this stanza is a removal notice from a host.
 pub(in crate::account) fn removed_contact(stanza: &Stanza, cx: &Context<'_>) -> Option<BareJid> {
     if stanza.kind != Kind::Presence(PresenceType::Unsubscribed) {
         return None;
@@ -57,7 +57,7 @@ impl Account {
         step: &mut Step,
     ) {
         if *contact == self.jid {
-            // The notice served only to reload the account.
+            // An account's notice about itself only serves to reload it, which has happened by now.
             return;
         }
         if let Some(item) = self.roster.get(contact).filter(has_relationship) {
@@ -116,7 +116,8 @@ impl Account {
         })));
     }
 
-    /// Stores or deletes the record of a pre-approval, through which it is found if the contact is removed.
+    /// Stores or deletes the record of a pre-approval. The record lets the server find the pre-approval if the
+    /// contact's account is removed.
     pub(in crate::account) fn note_approval(
         &self,
         before: Option<&RosterItem>,

@@ -41,7 +41,7 @@ impl Account {
         if before.as_ref().unwrap_or(&blank(after.jid.clone())) == &after {
             return step.append(then);
         }
-        // §3.2.2, rule 3: also a denial that clients do not see in the roster is pushed.
+        // RFC 6121 §3.2.2, rule 3: a denial causes a roster push even if the visible item does not change.
         let visible = is_visible(before.as_ref(), &after)
             || (after.listed && row.route && action == Action::Unsubscribed);
         let update = if after.listed || after.pending_in.is_some() {
@@ -81,7 +81,7 @@ impl Account {
             out.settled(stanza.kind, Outcome::Local);
             return out;
         }
-        // §3.2.2: the contact still sees presence at this moment.
+        // RFC 6121 §3.2.2: send unavailable presence first, while the contact is still a subscriber.
         if state.has_from() && !row.state.has_from() {
             self.hide_presence(contact.as_jid(), &mut out);
         }
@@ -91,7 +91,7 @@ impl Account {
     }
 }
 
-/// The contact's item after the user's stanza.
+/// Returns the contact's roster item as it is after the user's subscription stanza.
 fn after(
     before: Option<RosterItem>,
     contact: BareJid,

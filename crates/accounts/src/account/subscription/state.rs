@@ -17,7 +17,7 @@ pub(super) enum State {
 }
 
 impl State {
-    /// The state that an item is in.
+    /// The subscription state of a roster item; `None` if there is no item.
     pub(super) fn of(item: Option<&RosterItem>) -> Self {
         let Some(item) = item else { return Self::None };
         match (
@@ -37,7 +37,7 @@ impl State {
         }
     }
 
-    /// Who receives whose presence.
+    /// The value of the roster item's `subscription` attribute in this state.
     pub(super) fn subscription(self) -> Subscription {
         match self {
             Self::None | Self::NonePendingOut | Self::NonePendingIn | Self::NonePendingOutIn => {
@@ -49,7 +49,7 @@ impl State {
         }
     }
 
-    /// The user waits for an answer of the contact.
+    /// Whether the user's subscription request waits for the contact's answer.
     pub(super) fn is_pending_out(self) -> bool {
         matches!(
             self,
@@ -57,7 +57,7 @@ impl State {
         )
     }
 
-    /// The contact waits for an answer of the user.
+    /// Whether the contact's subscription request waits for the user's answer.
     pub(super) fn is_pending_in(self) -> bool {
         matches!(
             self,
@@ -65,7 +65,7 @@ impl State {
         )
     }
 
-    /// The contact receives the user's presence.
+    /// Whether the contact receives the user's presence.
     pub(super) fn has_from(self) -> bool {
         matches!(self, Self::From | Self::FromPendingOut | Self::Both)
     }

@@ -1,4 +1,4 @@
-//! The tables of RFC 6121 Appendix A.2 and A.3.
+//! The subscription state tables of RFC 6121 Appendix A.2 and A.3.
 
 use super::Action;
 use super::state::State;
@@ -8,24 +8,24 @@ use super::state::State;
 pub(super) struct OutboundTransition {
     /// Whether the stanza is routed to the contact.
     pub(super) route: bool,
-    /// The state afterwards.
+    /// The subscription state after the stanza.
     pub(super) state: State,
-    /// Whether it is a pre-approval (§3.4).
+    /// Whether the stanza is a subscription pre-approval (RFC 6121 §3.4).
     pub(super) approves_ahead: bool,
 }
 
 /// The transition for a stanza from the contact (A.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct InboundTransition {
-    /// Whether it is delivered to the user.
+    /// Whether the stanza is delivered to the user.
     pub(super) deliver: bool,
-    /// The state afterwards.
+    /// The subscription state after the stanza.
     pub(super) state: State,
     /// The server's automatic reply on behalf of the user.
     pub(super) reply: Option<Action>,
 }
 
-/// The user sends a stanza.
+/// Looks up the transition for a subscription stanza that the user sends.
 pub(super) fn sent(state: State, action: Action) -> OutboundTransition {
     let to = |route: bool, state: State| OutboundTransition {
         route,
@@ -65,7 +65,7 @@ pub(super) fn sent(state: State, action: Action) -> OutboundTransition {
     }
 }
 
-/// The contact sends a stanza.
+/// Looks up the transition for a subscription stanza that the contact sends.
 pub(super) fn received(state: State, action: Action) -> InboundTransition {
     let to = |after: State, reply: Option<Action>| {
         let changed = after != state;
