@@ -37,7 +37,7 @@ const MAILBOX_CAPACITY: usize = 16_384;
 /// The dependencies of a [`Router`].
 #[derive(Debug)]
 pub struct RouterDeps {
-    /// Limits and policies.
+    /// The `[router]` limits and policies for accounts.
     pub config: Config,
     /// The hosts that are served.
     pub hosts: Hosts,
@@ -45,17 +45,17 @@ pub struct RouterDeps {
     pub services: Services,
     /// The installed features.
     pub features: Features,
-    /// Where rosters and the data of features are kept.
+    /// The store of rosters and feature data.
     pub store: Arc<dyn Store>,
-    /// Where messages are kept.
+    /// The message log, which stores offline and archived messages.
     pub log: Arc<dyn MessageLog>,
-    /// The other nodes, if there are any.
+    /// The other nodes of the cluster; `None` on a single node.
     pub nodes: Option<Arc<dyn Nodes>>,
     /// Owns the tasks that wait for the store and for features.
     pub scope: TaskScope,
-    /// The clock.
+    /// The source of the current time.
     pub clock: Clock,
-    /// Where to register metrics.
+    /// The registry for the router's metrics.
     pub registry: Registry,
 }
 
@@ -70,21 +70,21 @@ pub struct Router {
     clock: Clock,
 }
 
-/// The shards, one for each arbiter. All senders share these addresses, because each clone of one would raise the
-/// mailbox's bound.
+/// The addresses of the shards, one for each worker thread. All senders share these addresses, because each clone of
+/// an actix address would raise the bound of its mailbox.
 pub(crate) struct Shards {
     addresses: OnceLock<Box<[Addr<HomeShard>]>>,
-    /// Messages queued in their mailboxes.
+    /// Gauge of the actor messages that are queued in the shards' mailboxes.
     pub(crate) waiting: Gauge,
     /// The services of this node.
     pub(crate) services: Services,
-    /// The other nodes, if there are any.
+    /// The other nodes of the cluster; `None` on a single node.
     pub(crate) nodes: Option<Arc<dyn Nodes>>,
-    /// The outboxes for those domains, in a cluster.
+    /// Routes stanzas for services to the node that owns their recipient; `None` on a single node.
     pub(crate) service_router: Option<Arc<ServiceRouter>>,
-    /// Held while saved sessions may still be restored.
+    /// Write-locked while saved sessions may still be restored.
     pub(crate) restoring: Arc<RwLock<()>>,
-    /// Registrations of sessions that have come here, until their homes on other nodes have them.
+    /// Counts the registrations of sessions that moved to this node, until their homes on other nodes have them.
     pub(crate) registering: InFlight,
     /// Restores the sessions that move to this node.
     pub(crate) local_sessions: OnceLock<Arc<dyn LocalSessions>>,
@@ -93,7 +93,7 @@ pub(crate) struct Shards {
 // === impl Router ===
 
 impl Router {
-    /// Starts a shard on each of `arbiters`.
+    /// Starts a shard on each of the worker threads in `arbiters`.
     pub fn start(parts: RouterDeps, arbiters: &[ArbiterHandle]) -> Self {
         Self::with_mailboxes(MAILBOX_CAPACITY, parts, arbiters)
     }
@@ -218,13 +218,13 @@ impl Router {
             || services.is_some_and(|it| it.is_moving())
     }
 
-    /// Messages accepted, settled, in flight and lost.
+    /// The numbers of messages that were accepted, fully processed, are in flight, and were lost.
     #[cfg(test)]
     pub(crate) fn ledger(&self) -> (u64, u64, i64, u64) {
         self.metrics.ledger()
     }
 
-    /// Puts a message into the mailbox of the home of `account`, or gives it back.
+    /// Puts an actor message into the mailbox of the shard of `account`. Returns the message if the mailbox is full.
     fn offer<M>(&self, account: &Jid, message: M) -> Result<(), M>
     where
         M: Message + Send + 'static,
@@ -361,7 +361,7 @@ impl Shards {
         self.addresses.get().map(AsRef::as_ref).unwrap_or_default()
     }
 
-    /// Puts a message into the mailbox of a shard, waiting for room in it, and waits until it is handled.
+    /// Sends an actor message to a shard, waiting for room in its mailbox, and then waits until it is handled.
     pub(crate) async fn tell<M>(&self, shard: usize, message: M)
     where
         M: Message<Result = ()> + Send + 'static,
@@ -372,11 +372,12 @@ impl Shards {
             return;
         };
         if let Err(error) = self.send(address, message).await {
-            tracing::debug!(shard, %error, "an account shard is gone");
+            tracing::debug!(shard, %error, "actor message dropped: its account shard has stopped");
         }
     }
 
-    /// Puts a message into a mailbox, waiting for room in it, and waits until it is handled.
+    /// Sends an actor message to a shard's address, waiting for room in its mailbox, and then waits until it is
+    /// handled.
     async fn send<M>(&self, shard: &Addr<HomeShard>, message: M) -> Result<(), MailboxError>
     where
         M: Message<Result = ()> + Send + 'static,
@@ -391,12 +392,12 @@ impl Shards {
         handled
     }
 
-    /// The shard of the account of an address.
+    /// The shard that runs the account of this JID.
     pub(crate) fn of(&self, jid: &Jid) -> Option<&Addr<HomeShard>> {
         self.all().get(self.index_of(jid))
     }
 
-    /// The index of the shard of the account of an address.
+    /// The index of the shard that runs the account of this JID.
     pub(crate) fn index_of(&self, jid: &Jid) -> usize {
         let shards = self.all().len().max(1);
         let hash = foldhash::quality::FixedState::default().hash_one(jid.bare_str());

@@ -1,8 +1,8 @@
 //! The actors that run accounts, on one node or on many.
 //!
-//! Every arbiter has one shard, an actor that runs the homes of its share of the accounts. A client's session runs on
-//! the arbiter of its home, so only the hop from the sender's home to the recipient's may cross threads. Every stanza
-//! from or to an account passes through its home, strictly in order.
+//! Every worker thread has one shard, an actor that runs the homes of its share of the accounts. A client's session
+//! runs on the thread of its home, so only the hop from the sender's home to the recipient's may cross threads. Every
+//! stanza from or to an account passes through its home, strictly in order.
 //!
 //! * `shard`: the actor that runs [`rookery_accounts::Home`]s;
 //! * `saving`, `saved`: saves sessions across a restart of the node;

@@ -11,17 +11,17 @@ use rookery_telemetry::{
 };
 
 label! {
-    /// How a message was settled.
+    /// What finally happened to an accepted message.
     pub(crate) enum SettleOutcome("outcome") {
         /// Delivered to a session, or written to a component.
         Delivered = "delivered",
         /// Stored for an offline account.
         Stored = "stored",
-        /// Posted to another node, which takes responsibility for it.
+        /// Forwarded to another node, which takes responsibility for the message.
         Node = "node",
-        /// Returned with an error.
+        /// Returned to the sender with an error.
         Bounced = "bounced",
-        /// Ignored, as a standard demands or allows.
+        /// Dropped silently, as a standard requires or allows.
         Dropped = "dropped_policy",
     }
 }
@@ -29,15 +29,15 @@ label! {
 label! {
     /// The kind of state machine that is counted.
     pub(crate) enum Actor("actor") {
-        /// An account.
+        /// The state machine of an account.
         Account = "account",
     }
 }
 
 label! {
-    /// The cause of a restart.
+    /// Why an account's state machine was restarted.
     pub(crate) enum Fault("cause") {
-        /// A panic.
+        /// The state machine panicked.
         Panic = "panic",
     }
 }
@@ -57,13 +57,13 @@ label! {
 label! {
     /// The actor whose handling time is measured.
     pub(crate) enum HandlingActor("actor") {
-        /// An account shard.
+        /// The actor that runs the accounts of one worker thread.
         Shard = "account_shard",
     }
 }
 
 label! {
-    /// The queue that was full.
+    /// The queue that rejected an item because it was full.
     pub(crate) enum Queue("actor") {
         /// The mailbox of an account shard.
         Shard = "account_shard",
@@ -71,7 +71,7 @@ label! {
         Account = "account",
         /// The queue of a session.
         Session = "session",
-        /// The peer messages to another node.
+        /// The queue of peer messages to another node.
         Node = "node",
         /// The stanzas for rooms and remote servers that are held during a failover or a home move.
         Service = "service",
@@ -93,24 +93,26 @@ label! {
 label! {
     /// The action taken for a stanza that was sent to a node which does not have its recipient.
     pub(crate) enum StaleAction("action") {
-        /// The home of the account is elsewhere by now: posted to that node.
+        /// The account's home had moved, so the stanza was forwarded to the home's new node.
         PassedOn = "passed_on",
-        /// The session has ended: returned to the home of its account.
+        /// The session had ended, so the stanza was returned to the home of its account.
         GivenBack = "given_back",
-        /// The node is gone: sent where the recipient is now.
+        /// The node went down, so the stanza was resent to the recipient's new node.
         Rerouted = "rerouted",
-        /// The node is gone, and may have answered the request: returned with an error.
+        /// The node went down and may have executed the request, so the request was bounced.
         Bounced = "bounced",
-        /// A carbon for a session that moved at the same time as its home: left in the archive only.
+        /// The stanza was a carbon for a session that moved together with its home, so it was left in the archive
+        /// only.
         Archived = "archived",
     }
 }
 
 /// The router's metrics.
 ///
-/// Every `<message/>` is accepted once, and settled or lost once: accepted = settled + in flight + lost. That covers
-/// messages from clients, errors made by the server, and messages returned by ended sessions. Messages in flight are
-/// counted on entering and leaving a mailbox, and once a second inside a shard.
+/// Every `<message/>` is accepted once, and then either lost or *settled* (delivered, stored, forwarded, bounced or
+/// dropped): accepted = settled + in flight + lost. That covers messages from clients, errors made by the server, and
+/// messages returned by ended sessions. Messages in flight are counted on entering and leaving a mailbox, and once a
+/// second inside a shard.
 #[derive(Clone, Debug)]
 pub(crate) struct Metrics {
     pub(crate) sessions: ByName<Gauge, (SessionState,)>,
@@ -185,10 +187,13 @@ impl Metrics {
                 "archive_copies_lost_total",
                 "Messages missing from their sender's archive because the store failed.",
             ),
-            settled: registry.counters("messages_settled_total", "Settled messages, by outcome."),
+            settled: registry.counters(
+                "messages_settled_total",
+                "Messages that were delivered, stored, forwarded, bounced or dropped, by outcome.",
+            ),
             in_flight: registry.gauge(
                 "messages_in_flight",
-                "Messages accepted and not yet settled",
+                "Messages accepted and not yet delivered, stored, forwarded, bounced or dropped.",
             ),
         }
     }
@@ -213,7 +218,7 @@ impl Metrics {
         self.shared.lose(reason, 1);
     }
 
-    /// Counts a settled stanza.
+    /// Counts the routing outcome of a stanza, such as delivered, stored or bounced.
     pub(crate) fn settle(&self, kind: Kind, outcome: Outcome) {
         self.routed.of(kind.into(), outcome).increment();
         if let Kind::Message(_) = kind {
@@ -228,7 +233,7 @@ impl Metrics {
         }
     }
 
-    /// Accepted, settled, in flight and lost, for tests of the ledger.
+    /// The numbers of messages that were accepted, fully processed, are in flight, and were lost.
     #[cfg(test)]
     pub(crate) fn ledger(&self) -> (u64, u64, i64, u64) {
         use rookery_telemetry::Label;

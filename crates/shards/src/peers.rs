@@ -26,7 +26,7 @@ impl Router {
         (services, shards)
     }
 
-    /// Gives a peer message to the shard of its account, and one for several accounts to each of theirs.
+    /// Assigns a peer message to the shard of its account. A message for several accounts is split among their shards.
     fn divide(&self, mut envelope: Envelope, shards: &mut [Vec<Envelope>]) {
         let account = match &envelope.message {
             PeerMessage::Stanzas(Stanzas::One(stanza, _)) => stanza.to.as_ref(),

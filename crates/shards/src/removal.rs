@@ -27,7 +27,7 @@ const CONTACT_BATCH_SIZE: usize = 256;
 /// How many attempts are made to notify the contacts.
 const MAX_ATTEMPTS: usize = 3;
 
-/// How long to wait for the homes: the store's timeout plus that of their input queues.
+/// How long to wait for the contacts' homes to process a removal: the store's timeout plus that of the input queues.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends removal notices to the contacts of an account.
@@ -42,8 +42,8 @@ pub(crate) struct RemovalNotifier {
 // === impl RemovalNotifier ===
 
 impl RemovalNotifier {
-    /// Has the account's home reload it. If it was removed, notifies its contacts and waits until the local ones have
-    /// ended their subscriptions.
+    /// Makes the account's home reload the account. If the account was removed, also notifies its contacts and waits
+    /// until the local ones have ended their subscriptions.
     pub(crate) async fn tell_all(&self, account: &BareJid) {
         let own = notice(account, account);
         if self.is_removed(account).await {
@@ -54,7 +54,7 @@ impl RemovalNotifier {
         }
     }
 
-    /// Whether there is no such account.
+    /// Whether the store confirms that the account does not exist.
     pub(crate) async fn is_removed(&self, account: &BareJid) -> bool {
         self.store.account_exists(account).await == Ok(false)
     }
@@ -98,7 +98,7 @@ impl RemovalNotifier {
         Ok(contacts)
     }
 
-    /// Sends stanzas to the homes of their recipients, and waits until they are settled.
+    /// Sends stanzas to the homes of their recipients, and waits until the homes have processed them.
     async fn send_and_wait(&self, stanzas: impl IntoIterator<Item = Stanza>) {
         let settlements = Settlements::new();
         let load = Load {
@@ -113,7 +113,7 @@ impl RemovalNotifier {
         }
     }
 
-    /// Notifies a room. A room that misses the notice finds the record when it loads.
+    /// Sends a removal notice to a room. A room that misses the notice finds the removal record when it loads.
     fn send_to_service(&self, stanza: Stanza, permit: Option<Permit>) {
         let outward = ServiceStanza::new(stanza, None, permit);
         let handed = self.shards.send_to_service(outward, &self.metrics);

@@ -16,12 +16,12 @@ use crate::shard::RestoreSession;
 /// The serialised sessions of one account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedAccount {
-    /// The account.
+    /// The account that the sessions belong to.
     pub account: BareJid,
-    /// The state of all its sessions, in the format of earlier versions.
+    /// The state of all the account's sessions, in the legacy format of earlier versions.
     pub known: Bytes,
-    /// Its sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. One that is
-    /// missing has ended.
+    /// The serialised sessions, as [`LocalSessions::take`](rookery_delivery::LocalSessions::take) reads them. A
+    /// session that is not listed has ended.
     pub sessions: Vec<(SessionKey, Bytes)>,
 }
 
@@ -29,7 +29,7 @@ pub struct SavedAccount {
 struct SavedAccountMessage {
     #[prost(string, tag = "1")]
     account: String,
-    /// A record of its own, with its own version.
+    /// The sessions' state in the legacy format: a nested record with its own version.
     #[prost(bytes = "bytes", tag = "2")]
     known: Bytes,
     #[prost(message, repeated, tag = "3")]
@@ -42,7 +42,7 @@ struct SessionMessage {
     jid: String,
     #[prost(fixed64, tag = "2")]
     id: u64,
-    /// A record of its own, with its own version.
+    /// The serialised session: a nested record with its own version.
     #[prost(bytes = "bytes", tag = "3")]
     written: Bytes,
 }
@@ -82,7 +82,7 @@ impl Router {
 
 impl Record for SavedAccount {
     const NAME: &'static str = "hibernating account";
-    /// In version 1 each session is described in `known` alone.
+    /// Version 1 kept the home's state for all sessions in the legacy field, and not with each session.
     const VERSION: u32 = 2;
 
     fn encode_body(&self) -> Vec<u8> {
@@ -107,7 +107,7 @@ impl Record for SavedAccount {
             let jid: Jid =
                 (session.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
             if jid.bare() != account {
-                return Err(RecordError::Field("a session of another account"));
+                return Err(RecordError::Field("a saved session belongs to another account"));
             }
             let id = SessionId(session.id);
             Ok((SessionKey { jid, id }, session.written))

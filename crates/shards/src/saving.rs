@@ -3,7 +3,7 @@
 //! A node that stops while no other is serving cannot hand over its sessions. It saves the resumable ones with their
 //! homes' state, and restores them when it starts. Clients lose their connections but not their streams, and contacts
 //! notice nothing. Saved state is used once. After a crash there is none: clients log in again and get their
-//! unconfirmed messages from the log.
+//! unconfirmed messages from the message log.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ use crate::{Router, SavedAccount};
 /// The destination that means "save to disk". No node has this id.
 const SAVE_TO_DISK: NodeId = NodeId(0);
 
-/// How often to check whether everything is settled.
+/// How often to check whether the sessions are ready to be saved, or have registered after being restored.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// When all nodes stop at once, each keeps its homes this long to handle the last stanzas from the other nodes'
@@ -39,15 +39,16 @@ const LINGER: Duration = Duration::from_secs(1);
 /// Accounts that are restored concurrently, so that the cluster can commit many in one round.
 const RESTORE_CONCURRENCY: usize = 1024;
 
-/// For this time after its start, a node does not refuse a resumption while another node may still restore the
-/// session. After a full stop the nodes return seconds apart. Less than the default of
+/// For this long after startup, a resumption of an unknown stream waits while another node may still restore it.
+///
+/// After a stop of all nodes, they return seconds apart. The value is less than the default of
 /// `stream.negotiation_timeout_seconds`.
 const RESTORE_WINDOW: Duration = Duration::from_secs(20);
 
-/// How long a start waits for homes on other nodes to learn of the restored sessions.
+/// How long startup waits for homes on other nodes to learn of the restored sessions.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often the other nodes are asked again during that time.
+/// How often the other nodes are asked again for an unknown stream during `RESTORE_WINDOW`.
 const RESTORE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Transfers departing sessions to other nodes, or saves them if none is serving. Cheap to clone.
@@ -60,13 +61,14 @@ pub struct SavedSessions {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The node stops, and no other one serves.
+    /// Set when this node is stopping and no other node is serving, so that sessions must be saved.
     has_begun: AtomicBool,
-    /// Cloned by each session that has dropped its connection and settled all its client's stanzas.
+    /// Counts the sessions that are ready to be saved: each holds a clone once it has dropped its connection and has
+    /// no stanza in flight.
     settled: Arc<()>,
-    /// The sessions that are not saved have ended on all nodes, so homes no longer move.
+    /// Set when the sessions that are not saved have ended on all nodes, so that homes no longer move.
     are_homes_final: SetOnce<()>,
-    /// No stanza is in flight any more.
+    /// Set when no stanza is in flight any more, so that the sessions can be serialised.
     is_quiet: SetOnce<()>,
     written: Mutex<Vec<(SessionKey, Bytes)>>,
 }
@@ -85,7 +87,7 @@ struct Records(Bytes);
 // === impl SavedSessions ===
 
 impl SavedSessions {
-    /// For a node that is alone, or has these peers.
+    /// Creates the session saver. `others` is the rest of the cluster, or `None` on a single node.
     pub fn new(others: Option<Arc<dyn Peers>>) -> Self {
         let state = Arc::default();
         Self {
@@ -107,7 +109,7 @@ impl SavedSessions {
         to_save
     }
 
-    /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must end before any client is let in.
+    /// Restores the sessions that [`SessionsToSave::finish`] has saved. Must finish before any client is accepted.
     pub async fn restore(&self, contents: Bytes, router: &Router) {
         let accounts = stream::iter(Records(contents));
         let woken = accounts.map(|account| self.bring_back(account, router));
@@ -118,20 +120,23 @@ impl SavedSessions {
         if count == 0 {
             return;
         }
-        // Rooms resume when this node serves. A home on another node that lacks a session would bounce their messages.
+        // Rooms resume sending when this node starts to serve. Wait for the registrations first, because a remote home
+        // that does not know a session would bounce its room messages.
         let registered = async {
             while !router.shards.registering.is_over() {
                 sleep(POLL_INTERVAL).await;
             }
         };
         if timeout(REGISTER_TIMEOUT, registered).await.is_err() {
-            tracing::warn!("some restored sessions are not yet registered with their homes");
+            tracing::warn!(
+                "some restored sessions are not yet registered with their homes; room messages to them may bounce"
+            );
         }
         tracing::info!(count, "restored saved sessions; their clients can resume");
     }
 
-    /// Drops `expected` when the other nodes have restored their sessions too. After a full stop they return seconds
-    /// apart.
+    /// Drops the guard `expected` once the other nodes have restored their sessions too. After a stop of all nodes,
+    /// they return seconds apart.
     pub fn await_others(
         &self,
         expected: impl Send + 'static,
@@ -241,7 +246,7 @@ impl SessionsToSave {
         };
         if timeout(within, gathered).await.is_err() {
             tracing::info!(
-                "some sessions cannot be saved: timed out waiting for their stanzas to settle"
+                "some sessions cannot be saved: timed out waiting for their stanzas to be processed"
             );
         }
     }
@@ -254,13 +259,13 @@ impl SessionsToSave {
                 return;
             }
             sleep(POLL_INTERVAL).await;
-            // Some may still be binding, or come from other nodes that stop as well.
+            // Ask again, because more sessions may have finished binding or arrived from other stopping nodes.
             self.ask();
             router.close_all(Close::SystemShutdown).await;
         }
     }
 
-    /// Asks the sessions that were not asked yet, or have refused.
+    /// Requests a save from each resumable session that has not been asked yet, or has refused.
     fn ask(&mut self) {
         // An answer before `finish` is a refusal: the session was about to move to another node.
         self.asked
@@ -313,7 +318,7 @@ impl SessionsToSave {
 // === impl Records ===
 
 impl Records {
-    /// The next record, without its length.
+    /// Takes the next account record, without its length prefix. `None` if the data is truncated.
     fn record(&mut self) -> Option<Bytes> {
         let length = usize::try_from(self.0.try_get_u64().ok()?).ok()?;
         (length <= self.0.len()).then(|| self.0.split_to(length))

@@ -14,13 +14,13 @@ use crate::metrics::{Mailbox, Metrics, Outcome, Queue};
 use crate::shard::{Hop, SessionAt};
 use rookery_accounts::{Destination, decide};
 
-/// One batch for each shard.
+/// One batch of routed stanzas for each shard, by shard index.
 type Hops = Vec<Vec<Routed>>;
 
 // === impl Shards ===
 
 impl Shards {
-    /// Hands a stanza to the service of its domain, on the node that owns its recipient.
+    /// Passes a stanza to the service of its domain, on the node that owns its recipient.
     pub(crate) fn send_to_service(
         &self,
         outward: ServiceStanza,
@@ -39,7 +39,7 @@ impl Shards {
 // === impl Router ===
 
 impl Router {
-    /// Sends stanzas that no session has sent, such as the last ones of an account that is removed.
+    /// Routes stanzas that come from no session, such as the final stanzas of an account that is being removed.
     pub async fn send_all(&self, stanzas: Vec<Stanza>) {
         let routed = stanzas.into_iter().map(|stanza| Routed {
             content: Stanzas::One(stanza, None),
@@ -130,7 +130,7 @@ impl Router {
         self.route_inbound(reply, None, permit, hops);
     }
 
-    /// Sends each shard its batch. What a full mailbox refuses goes back to the component.
+    /// Sends each shard its batch. Stanzas that a full mailbox refuses bounce to the component that sent them.
     fn send(&self, hops: Hops) {
         for (shard, hop) in self.shards.all().iter().zip(hops) {
             if hop.is_empty() {
@@ -161,7 +161,7 @@ impl Router {
         }
     }
 
-    /// Sends each shard its batch, and waits until it is taken.
+    /// Sends each shard its batch, and waits until all shards have handled theirs.
     async fn tell(self, hops: Hops) {
         let sent = hops.into_iter().enumerate();
         let sent = sent.filter(|(_, hop)| !hop.is_empty());

@@ -23,7 +23,7 @@ const MAX_CACHED_ACCOUNTS: usize = 65_536;
 /// Probed accounts that are not in memory, and may not exist.
 #[derive(Debug, Default)]
 pub(super) struct ExistenceChecks {
-    /// Each account with the sender of the probe.
+    /// The accounts to check, each with the sender of the probe.
     asked: Vec<(BareJid, Jid)>,
     known: Arc<ExistingAccounts>,
 }
@@ -89,7 +89,7 @@ impl StoreJobs {
                             .tell(home, unsubscribe_stanzas(&account, &from))
                             .await;
                     }
-                    // The next probe retries.
+                    // The store failed. The next probe repeats the check.
                     Err(_) => return,
                 }
             }

@@ -1,4 +1,4 @@
-//! Batches small log appends of many accounts, so that they share one sync, task, timer and reply.
+//! Batches small appends to the message log from many accounts, so that they share one sync, task, timer and reply.
 //!
 //! Appends collect while the thread drains the mailbox. Only small ones are batched, so no account waits for capacity
 //! that another needs. A large append runs alone, and no other job of its account starts beside it.
@@ -16,7 +16,8 @@ use super::message::{JobFinished, JobsFinished};
 use super::slots::SlotIndex;
 use super::store_jobs::{STORE_TIMEOUT, StoreJobs};
 
-/// The size in bytes at which a batch is closed. Its effects are handled in one go, and may all be for one session.
+/// The size in bytes at which a batch of appends is closed. Kept small, because all its messages are delivered at once
+/// and may be for one session.
 const MAX_BATCH_BYTES: usize = 64 * 1024;
 
 /// The collected appends: one batch for each task that has not started.
@@ -31,19 +32,19 @@ struct Batch {
     parts: Vec<BatchPart>,
 }
 
-/// One job's share of a batch.
+/// The share of one account's store job in a batch of appends.
 #[derive(Debug)]
 struct BatchPart {
     place: SlotIndex,
     number: u64,
     count: usize,
-    /// Ends when they are durable.
+    /// The tracing span of the job, which ends when its messages are durable.
     _span: Option<Span>,
 }
 
 impl StoreJobs {
-    /// Has the log append the messages of a job together with those of other accounts. Returns the failure if that
-    /// cannot start.
+    /// Appends the messages of a job to the message log, batched with those of other accounts. Returns failed results
+    /// if the task cannot be started.
     pub(super) fn append(
         &self,
         place: SlotIndex,
@@ -110,7 +111,7 @@ impl Appends {
         self.0.lock().pop_front()
     }
 
-    /// Takes back the newest batch.
+    /// Removes the newest batch, whose task could not be started.
     fn last(&self) -> Option<Batch> {
         self.0.lock().pop_back()
     }
@@ -120,7 +121,7 @@ fn size(rows: &[NewRow]) -> usize {
     rows.iter().map(|row| row.message.payload.len()).sum()
 }
 
-/// Splits the result of a batch among its jobs. With `None`, their outcome is unknown.
+/// Splits the result of a batch among its jobs. If `appended` is `None`, every job's outcome is unknown.
 fn written(parts: Vec<BatchPart>, appended: Option<Vec<Appended>>) -> JobsFinished {
     let mut appended = appended.map(Vec::into_iter);
     let answered = parts.into_iter().map(|part| {

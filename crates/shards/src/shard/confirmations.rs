@@ -1,7 +1,8 @@
-//! Persists clients' confirmations in the log. Only reads of owed rows wait for these writes.
+//! Persists clients' delivery confirmations in the message log. Only reads of unconfirmed messages wait for these
+//! writes.
 //!
-//! A single node batches confirmations briefly, so that one log job covers many messages. In a cluster they are
-//! written at once, because the home may have to move at any moment.
+//! A single node batches confirmations briefly, so that one write covers many messages. In a cluster they are written
+//! at once, because the home may have to move at any moment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,13 +30,13 @@ pub(super) struct ConfirmationBatch {
     hurry: Notify,
 }
 
-/// The confirmed rows of one account.
+/// One account's delivery confirmations that wait to be written to the message log.
 #[derive(Debug)]
 struct PendingConfirmation {
     rows: Vec<RowId>,
     /// Whether this is a retry of a failed write.
     again: bool,
-    /// Blocks reads of owed rows until the write is done.
+    /// Blocks reads of the account's unconfirmed messages until the write is done.
     _confirming: Option<OwnedRwLockReadGuard<()>>,
 }
 
@@ -60,7 +61,7 @@ impl ConfirmationBatch {
 // === impl StoreJobs ===
 
 impl StoreJobs {
-    /// Persists confirmed rows, in a batch on a single node.
+    /// Persists delivery confirmations: batched on a single node, and immediately in a cluster.
     pub(super) fn confirm(&self, slot: &mut Slot, rows: Vec<RowId>, todo: &mut FollowUps) {
         if self.is_clustered {
             return self.note(slot, rows, false);
@@ -93,7 +94,7 @@ impl StoreJobs {
         }
     }
 
-    /// Persists the confirmed rows of one account immediately.
+    /// Persists the delivery confirmations of one account immediately.
     fn note(&self, slot: &mut Slot, rows: Vec<RowId>, again: bool) {
         let (log, (shards, index)) = (Arc::clone(&self.entities.log), self.tasks.address());
         let (account, pending) = (
@@ -138,7 +139,8 @@ impl LocalHomes {
             if rows.is_empty() {
                 continue;
             }
-            // Not during another write or a read: rows persisted in between would be delivered again.
+            // Do not retry during another write or a read: a message whose confirmation is persisted in between would
+            // be delivered again.
             if !slot.home.scheduler.is_busy() && !slot.confirms() {
                 self.store.note(slot, rows, true);
             }
@@ -158,8 +160,8 @@ impl PendingConfirmation {
         }
     }
 
-    /// Writes the confirmations. Reports a first failure or a successful retry to the account before any read of owed
-    /// rows.
+    /// Writes the confirmations to the message log. A first failure or a successful retry is reported to the account
+    /// before it can read unconfirmed messages again.
     async fn note<T: Future<Output = ()>>(
         self,
         account: BareJid,

@@ -19,11 +19,11 @@ use super::{
 };
 use crate::metrics::Mailbox;
 
-/// How soon a hop to a shard whose mailbox was full is tried again.
+/// The delay before a batch is resent to a shard whose mailbox was full.
 const RETRY_DELAY: Duration = Duration::from_millis(5);
 
-/// Minimum messages that a shard handles before it yields. Sessions then write out the results, so that these do not
-/// pile up.
+/// Minimum actor messages that a shard handles before it yields. Yielding lets sessions on the same thread write out
+/// their deliveries, so that these do not pile up.
 const MIN_MESSAGES_PER_TURN: usize = 64;
 
 /// The number of messages to handle before yielding: a quarter of the queue. Senders thus run out of credit before
@@ -47,7 +47,7 @@ impl Actor for HomeShard {
 }
 
 impl HomeShard {
-    /// Counts a message as dequeued, and handles it.
+    /// Counts an actor message as dequeued from the mailbox, and handles it by running `work`.
     pub(super) fn take(&mut self, context: &mut Context<Self>, work: impl FnOnce(&mut Self)) {
         self.local.metrics.waiting.of(Mailbox::Shard).add(-1);
         self.handle_with(context, work);

@@ -46,8 +46,8 @@ impl LocalHomes {
         }
     }
 
-    /// Refuses the queued inputs, and handles the unrefusable ones with the state in memory. The next input retries
-    /// the load.
+    /// Handles a failed load of an account: refuses the queued inputs, and handles the unrefusable ones with the state
+    /// in memory. The next input retries the load.
     fn load_failed(&mut self, account: &BareJid, place: SlotIndex) {
         let Some(slot) = self.slots.get_mut(place) else {
             return;

@@ -1,4 +1,5 @@
-//! The accounts whose home is here. `work` runs their inputs, `perform` their effects, and `loading` opens them.
+//! The accounts whose home is on this node. `work` runs their inputs, `perform` their actions, and `loading` opens
+//! them.
 
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, RandomState};
@@ -35,11 +36,11 @@ pub(super) struct LocalHomes {
     pub(super) revoked: RevokedLogins,
     /// Accounts whose sessions are closed once all pending deliveries are sent.
     pub(super) ending: Vec<(BareJid, Close)>,
-    /// Accounts with confirmations that could not be persisted.
+    /// Accounts with delivery confirmations that could not be persisted.
     pub(super) unnoted: BTreeSet<BareJid>,
     /// Accounts that failed to load and have queued inputs.
     pub(super) unread: BTreeSet<BareJid>,
-    /// Wall time of the current message, in unix milliseconds.
+    /// Wall time at which the current actor message began, in unix milliseconds.
     pub(super) now: u64,
     /// An empty step, kept to reuse its allocation.
     pub(super) scratch: Step,

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::slots::SlotIndex;
 
-/// A client sent a batch.
+/// A batch of stanzas that a client has sent.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Submit {
@@ -47,12 +47,12 @@ pub(crate) struct Detached {
     pub(crate) waiting: Vec<Delivery>,
 }
 
-/// The client of a session has a connection, and this state.
+/// The client of a session is connected, and is active or inactive (XEP-0352).
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Connected(pub(crate) SessionKey, pub(crate) ClientState);
 
-/// A client has confirmed these rows.
+/// A client has confirmed that it received these stored messages.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Confirmed {
@@ -60,7 +60,7 @@ pub(crate) struct Confirmed {
     pub(crate) rows: Vec<RowId>,
 }
 
-/// The result of persisting the confirmation of these rows.
+/// The result of persisting an account's delivery confirmations in the message log.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(super) struct ConfirmationResult {
@@ -70,7 +70,7 @@ pub(super) struct ConfirmationResult {
     pub(super) is_noted: bool,
 }
 
-/// Stanzas for accounts of the shard, in order.
+/// A batch of routed stanzas for accounts of the receiving shard, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Hop(pub(crate) Vec<Routed>);
@@ -80,7 +80,7 @@ pub(crate) struct Hop(pub(crate) Vec<Routed>);
 #[rtype(result = "Option<SessionId>")]
 pub(crate) struct SessionAt(pub(crate) Jid);
 
-/// The result of loading an account: its data, the tail of its log and a summary of its owed rows.
+/// The result of loading an account: its data, the tail of its message log, and a summary of its unconfirmed messages.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct AccountLoaded {
@@ -98,7 +98,7 @@ pub(crate) struct JobsFinished(pub(super) Vec<JobFinished>);
 pub(super) struct JobFinished {
     /// The slot of the job's account.
     pub(super) place: SlotIndex,
-    /// The job's number. An account that has reused the slot has no job with this number.
+    /// The job's unique number, so that another account that has since reused the slot ignores the result.
     pub(super) number: u64,
     pub(super) answers: JobResults,
 }
@@ -130,7 +130,7 @@ pub(crate) struct FromNode {
     pub(crate) messages: Vec<Envelope>,
 }
 
-/// A session is about to go to another node.
+/// A session is about to move to another node, so deliveries to it must stop.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct Suspend(pub(crate) SessionKey);
@@ -154,7 +154,7 @@ pub(crate) struct SessionLeft(pub(crate) SessionKey);
 pub(crate) struct RestoreSession {
     pub(crate) session: SessionKey,
     pub(crate) written: Bytes,
-    /// Its state, if an earlier version saved that with the account.
+    /// The session's state, if an earlier version saved it in the account's legacy record.
     pub(crate) known: Option<Registration>,
 }
 
@@ -168,7 +168,7 @@ pub(crate) struct HomeMoved(pub(crate) BareJid);
 #[rtype(result = "()")]
 pub(crate) struct NodesChanged;
 
-/// A node is down. Holds this shard's unsettled peer messages to it, in order.
+/// A node is down. Holds this shard's peer messages that the node has not acknowledged, in order.
 #[derive(Debug, Message)]
 #[rtype(result = "()")]
 pub(crate) struct NodeDown {
@@ -181,12 +181,12 @@ pub(crate) struct NodeDown {
 #[rtype(result = "()")]
 pub(crate) struct SessionLost(pub(crate) Jid);
 
-/// Returns the number of bound sessions.
+/// Asks a shard for its number of bound sessions.
 #[derive(Debug, Message)]
 #[rtype(result = "usize")]
 pub(crate) struct CountSessions;
 
-/// Returns whether anything is queued for other nodes.
+/// Asks a shard whether it has stanzas or home moves that wait for other nodes.
 #[derive(Debug, Message)]
 #[rtype(result = "bool")]
 pub(crate) struct WaitsForNodes;

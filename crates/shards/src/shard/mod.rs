@@ -1,4 +1,4 @@
-//! The shard: the actor that runs the account state machines of one arbiter.
+//! The shard: the actor that runs the account state machines of one worker thread.
 //!
 //! A message is handled completely before anything is sent. Then each session and each other shard gets one batch.
 //! Calls go downwards:
@@ -65,10 +65,10 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an account without a session is kept in memory.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The actor of one arbiter's accounts.
+/// The actor that runs the accounts of one worker thread.
 pub(crate) struct HomeShard {
     local: LocalHomes,
-    /// A timer is set to retry what waits for another shard or node.
+    /// Whether the timer is set that retries work which waits for another shard or node.
     has_timer: bool,
     /// Messages handled since the shard last yielded.
     handled: usize,
@@ -218,7 +218,7 @@ impl HomeShard {
         }
     }
 
-    /// Takes a stanza that came from here or from another shard.
+    /// Routes stanzas that this shard or another one has addressed to this shard's accounts.
     fn receive(&mut self, routed: Routed) {
         self.protocol()
             .receive_by(routed.content, routed.permit.into());

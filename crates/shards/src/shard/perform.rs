@@ -1,4 +1,4 @@
-//! Performs the effects of an account.
+//! Performs the actions that an account's state machine requests, such as deliveries and bind results.
 
 use rookery_accounts::{Effect, Input};
 use rookery_delivery::{
@@ -13,7 +13,7 @@ use super::todo::FollowUp;
 use crate::metrics::Outcome;
 
 impl LocalHomes {
-    /// Performs one effect of `account`.
+    /// Performs one action that the state machine of `account` has requested.
     pub(super) fn perform(&mut self, account: &BareJid, effect: Effect, permit: Option<&Permit>) {
         match effect {
             Effect::Deliver(session, mut delivery) => {
@@ -59,7 +59,7 @@ impl LocalHomes {
                 let rooms = remote.and_then(|it| it.take_rooms(&stanza, &mut to));
                 if let Some((rooms, session, permit)) = rooms {
                     for room in rooms {
-                        // A room ignores it if the client has joined again with another session.
+                        // Include the session id, so that a room ignores this departure if the client has rejoined.
                         let departure = Effect::Introduce(stanza.clone().with_to(room), session);
                         self.dispatcher.send(departure, Some(&permit));
                     }
@@ -70,7 +70,7 @@ impl LocalHomes {
         }
     }
 
-    /// Answers a request to bind.
+    /// Answers a session's request to bind a resource.
     pub(super) fn bound(
         &mut self,
         account: Option<&BareJid>,
@@ -118,7 +118,7 @@ impl LocalHomes {
         }
     }
 
-    /// Hands every session its batch. A session that does not take it gets nothing more.
+    /// Sends every session its batch of deliveries. A session that rejects its batch gets nothing more.
     pub(super) fn hand_over(&mut self) {
         let mut touched = std::mem::take(&mut self.sessions.touched);
         for session in touched.drain(..) {
@@ -127,7 +127,7 @@ impl LocalHomes {
         self.sessions.touched = touched;
     }
 
-    /// Hands a session its batch, if there is one.
+    /// Sends a session its batch of deliveries, if there is one.
     pub(super) fn hand_over_to(&mut self, session: SessionId) {
         if let Some((account, batch)) = self.try_hand_over(session) {
             self.dispatcher

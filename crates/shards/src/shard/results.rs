@@ -17,16 +17,16 @@ use tokio::time::{Instant, sleep};
 use super::message::FeatureReply;
 use super::{FollowUp, LocalHomes};
 
-/// Maximum bytes that results may queue for a client: a page of chat messages, and far below the limit that closes
-/// its session.
+/// Maximum bytes of query results queued for a client. About one page of chat messages, and far below the limit that
+/// closes a session.
 const HIGH_WATER_BYTES: usize = 128 * 1024;
 
-/// The limit for a detached session. It is higher so that earlier queries settle, and resumption need not wait for
-/// them.
+/// Maximum bytes of query results queued for a detached session. Higher, so that running queries can finish and
+/// resumption need not wait for them.
 const DETACHED_HIGH_WATER_BYTES: usize = 512 * 1024;
 
-/// Below this queue size any batch is sent, because a client with stream management (XEP-0198) is not asked to
-/// acknowledge less.
+/// Below this queue size a batch is always sent. A client with stream management (XEP-0198) is not asked to
+/// acknowledge fewer bytes, so such a queue might never drain.
 const LOW_WATER_BYTES: usize = 32 * 1024;
 
 /// Bytes in one batch of results.
@@ -72,7 +72,7 @@ impl LocalHomes {
         let turn = port
             .results
             .get_or_insert_with(|| Arc::new(Semaphore::new(1)));
-        // Each queued query holds a clone.
+        // Each queued query holds a clone of the semaphore, so its reference count is the number of queries.
         if Arc::strong_count(turn) > MAX_QUEUED_QUERIES {
             self.metrics.shared.exceeded(Limit::Tasks);
             let error = Condition::ResourceConstraint.into();
@@ -82,7 +82,7 @@ impl LocalHomes {
         let (shards, index) = self.store.tasks.address();
         let (asked, permit) = (request.clone(), permit.cloned());
         let task = async move {
-            // One page at a time is in memory for a session.
+            // Queries of one session run one at a time, so that only one page of results is in memory.
             let _turn = turn.acquire().await;
             let answer = results.answer(Box::new(reader)).await;
             let replied = FeatureReply {
@@ -113,7 +113,7 @@ impl ResultSender {
         }
     }
 
-    /// Hands over a batch as soon as there is room for it.
+    /// Sends a batch of results to the session as soon as its queue has room.
     async fn hand_over(&self, mut batch: Vec<Delivery>, bytes: usize) -> Result<(), StanzaError> {
         let (mut least, mut since) = (usize::MAX, Instant::now());
         let mut pause = MIN_POLL_DELAY;

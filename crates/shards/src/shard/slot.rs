@@ -11,26 +11,26 @@ use tokio::sync::RwLock;
 /// The cluster state of a home. Not allocated on a single node.
 #[derive(Debug, Default)]
 pub(super) struct HomeClusterState {
-    /// The epoch of a later home that has opened the log; 0 if none was seen.
+    /// The epoch of a newer home that has opened the account's message log; 0 if none was seen.
     pub(super) fenced_by: u64,
-    /// Present until all sessions of the account have registered.
+    /// The registrations that the home waits for; `None` once all sessions of the account have registered.
     pub(super) gathering: Option<PendingRegistrations>,
     /// Counts the stanzas in flight from local sessions.
     pub(super) sent: InFlight,
-    /// Session state has changed and must be sent to the sessions' nodes.
+    /// Whether session state has changed and must be sent to the sessions' nodes.
     pub(super) is_changed: bool,
-    /// The permits of the inputs that changed it.
+    /// The senders' credit for the inputs that changed session state, held until that state has been sent.
     pub(super) changed: Vec<Permit>,
 }
 
 /// The session registrations that a new home waits for.
 #[derive(Debug)]
 pub(super) struct PendingRegistrations {
-    /// The nodes that have yet to register the sessions that live there.
+    /// The nodes that have yet to register their sessions of the account.
     pub(super) nodes: BTreeSet<NodeId>,
     /// The sessions that have registered, or have ended.
     pub(super) known: BTreeSet<SessionId>,
-    /// When it began, in unix milliseconds.
+    /// When the home began to wait, in unix milliseconds.
     pub(super) since: u64,
 }
 
@@ -38,12 +38,12 @@ pub(super) struct PendingRegistrations {
 #[derive(Debug)]
 pub(super) struct Slot {
     pub(super) home: Home,
-    /// Since when it has done nothing, in unix milliseconds.
+    /// Since when the home has been idle, in unix milliseconds.
     pub(super) idle_since: u64,
-    /// Whether it is on the list that the idle sweep checks.
+    /// Whether the home is on the list that the idle sweep checks.
     pub(super) watched: bool,
-    /// Pending confirmation writes hold this lock. Reads of owed rows wait for it, so that no confirmed row is
-    /// delivered again.
+    /// Pending confirmation writes hold this lock. Reads of unconfirmed messages wait for it, so that no confirmed
+    /// message is delivered again.
     confirming: Option<Arc<RwLock<()>>>,
     shared: Option<Box<HomeClusterState>>,
 }
@@ -59,13 +59,14 @@ impl Slot {
         }
     }
 
-    /// Begins a turn, if the store allows. It admits no input while sessions are registering.
+    /// Begins a batch of inputs, unless running store jobs must finish first. The batch admits no input while sessions
+    /// are registering.
     pub(super) fn begin(&mut self, steps: PendingSteps) -> Option<Turn> {
         let is_gathering = self.is_gathering();
         self.home.scheduler.begin(steps, is_gathering)
     }
 
-    /// Its cluster state, created on first use.
+    /// The home's cluster state, created on first use.
     pub(super) fn shared(&mut self) -> &mut HomeClusterState {
         self.shared.get_or_insert_default()
     }
@@ -75,23 +76,23 @@ impl Slot {
         self.home.scheduler.is_leaving
     }
 
-    /// Whether something may be handled while the store works.
+    /// Whether the home may handle more inputs while its store jobs are still running.
     pub(super) fn takes_more(&self) -> bool {
         self.may_begin() && self.home.scheduler.takes_more()
     }
 
-    /// Whether something may be handled, as far as other nodes are concerned.
+    /// Whether the cluster lets the home handle inputs: it is neither leaving nor waiting for session registrations.
     pub(super) fn may_begin(&self) -> bool {
         !self.is_leaving() && !self.is_gathering()
     }
 
-    /// Whether it waits until the nodes of its sessions have registered these.
+    /// Whether the home waits for other nodes to register their sessions of the account.
     pub(super) fn is_gathering(&self) -> bool {
         let shared = self.shared.as_ref();
         shared.is_some_and(|shared| shared.gathering.is_some())
     }
 
-    /// Whether its inputs wait for sessions to register or to move.
+    /// Whether the home's inputs wait for sessions to register or to move.
     pub(super) fn waits_for_nodes(&self) -> bool {
         self.is_gathering() || self.home.account.has_suspended()
     }
@@ -106,27 +107,27 @@ impl Slot {
         self.shared.as_ref().is_some_and(|shared| shared.is_changed)
     }
 
-    /// Whether it can be unloaded: no session, no queued input and no pending store work.
+    /// Whether the account can be unloaded: it has no session, no queued input and no pending store work.
     pub(super) fn is_idle(&self) -> bool {
         self.is_done() && !self.home.account.has_unnoted() && self.home.account.is_idle()
     }
 
-    /// Whether it has no pending store work, and so can move to another node.
+    /// Whether the home has no pending store work, and so can move to another node.
     pub(super) fn may_leave(&self) -> bool {
         !self.home.scheduler.is_busy() && !self.confirms()
     }
 
-    /// Whether it has no queued input and no pending store work.
+    /// Whether the home has no queued input and no pending store work.
     pub(super) fn is_done(&self) -> bool {
         !self.home.scheduler.is_busy() && self.home.waiting.is_empty() && !self.confirms()
     }
 
-    /// The lock that orders reads of owed rows after confirmation writes.
+    /// The lock that makes reads of unconfirmed messages wait for pending confirmation writes.
     pub(super) fn confirming(&mut self) -> Arc<RwLock<()>> {
         Arc::clone(self.confirming.get_or_insert_default())
     }
 
-    /// Whether a confirmation write is pending.
+    /// Whether a write of delivery confirmations is pending.
     pub(super) fn confirms(&self) -> bool {
         let confirming = self.confirming.as_ref();
         confirming.is_some_and(|lock| lock.try_write().is_err())

@@ -17,10 +17,11 @@ pub(super) struct SlotIndex(u32);
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     places: HashMap<BareJid, SlotIndex>,
-    /// Boxed, so that empty slots are small.
+    /// The slots by index. Each is boxed, so that empty slots are small.
     list: Vec<Option<Box<Slot>>>,
     free: Vec<SlotIndex>,
-    /// The last two lookups. A batch is mostly for one account, and a request goes to another and back.
+    /// Caches the last two lookups. A batch is mostly for one account, and an IQ request goes to a second one and
+    /// back.
     last: [Option<SlotIndex>; 2],
     /// Accounts that were active since the last [`sweep`](Self::sweep), wait for the store, or have no session. The
     /// others hold no messages and cannot be unloaded, so sweeps skip them.
@@ -53,7 +54,7 @@ impl Slots {
         self.list.get_mut(place.0 as usize)?.as_deref_mut()
     }
 
-    /// The account of this address.
+    /// Looks up the slot of the account with this JID.
     pub(super) fn of(&mut self, account: &BareJid) -> Option<&mut Slot> {
         let place = self.find(account)?;
         self.get_mut(place)
@@ -68,8 +69,8 @@ impl Slots {
         self.watched.iter().filter_map(|place| self.get(*place))
     }
 
-    /// Takes out the stanzas that still wait, and were read before a moment that depends on their source and on
-    /// whether their home waits for other nodes.
+    /// Removes and returns the queued stanzas that were read before a cutoff time. `before` computes the cutoff from
+    /// whether the home waits for other nodes, and from the stanza's source.
     pub(super) fn take_overdue(
         &mut self,
         before: impl Fn(bool, Source) -> Instant,

@@ -28,13 +28,13 @@ pub(super) struct StoreJobs {
     pub(super) tasks: Tasks,
     /// Whether homes may move to other nodes.
     pub(super) is_clustered: bool,
-    /// Jobs so far.
+    /// The number of jobs started so far, from which job numbers are made.
     count: u64,
-    /// Small appends that go to the log together.
+    /// Small appends that are written to the message log in batches.
     pub(super) appends: Arc<Appends>,
-    /// Confirmations that go to the log together.
+    /// Delivery confirmations that are written to the message log in one batch.
     pub(super) gathered: Arc<ConfirmationBatch>,
-    /// Probed accounts that are not in memory.
+    /// Existence checks for probed accounts that are not in memory.
     pub(super) absent: ExistenceChecks,
 }
 
@@ -51,7 +51,7 @@ impl StoreJobs {
         }
     }
 
-    /// Opens an account.
+    /// Starts to load an account from the store.
     pub(super) fn open(&self, slot: &mut Slot, features: Features, todo: &mut FollowUps) {
         slot.home.scheduler.begin_opening();
         let account = slot.home.account.jid().clone();
@@ -71,7 +71,7 @@ impl StoreJobs {
             shards.tell(index, AccountLoaded { account, state }).await;
         };
         if !self.tasks.spawn_here("account-load", task) {
-            let state = unavailable("too many tasks");
+            let state = unavailable("cannot load the account: too many tasks are running");
             todo.push_back(FollowUp::Loaded(Box::new(AccountLoaded { account, state })));
         }
     }
@@ -97,7 +97,7 @@ impl StoreJobs {
             .find_map(|(_, cause)| cause.permit.as_ref()?.span())
             .map(|span| span.child("store.write"));
         let small = if joins { job.take_small() } else { None };
-        // Where each job is a request of its own, it is cheaper to let later inputs collect behind it.
+        // An unbatched job is a store request of its own, so it runs alone and later inputs collect into the next job.
         let is_exclusive = small.is_none();
         slot.home.scheduler.start_job(number, steps, is_exclusive);
         let failed = match small {
@@ -109,7 +109,7 @@ impl StoreJobs {
         }
     }
 
-    /// Starts a job. Returns its failure if that is impossible.
+    /// Starts a store job as a task. Returns failed results if the task cannot be started.
     fn run(
         &self,
         (place, number): (SlotIndex, u64),

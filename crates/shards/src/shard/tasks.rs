@@ -8,7 +8,7 @@ use rookery_lifecycle::TaskScope;
 use crate::homes::Shards;
 use crate::metrics::Metrics;
 
-/// The task scope of one shard, and the address that its tasks report to.
+/// Starts the background tasks of one shard, and holds the address that they report to.
 #[derive(Clone)]
 pub(super) struct Tasks {
     pub(super) scope: TaskScope,
@@ -18,7 +18,7 @@ pub(super) struct Tasks {
 }
 
 impl Tasks {
-    /// Starts a task. Returns false, and counts that, if there are too many.
+    /// Starts a background task. If too many are running, counts the refusal and returns false.
     pub(super) fn spawn(
         &self,
         name: &'static str,

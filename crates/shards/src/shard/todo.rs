@@ -12,23 +12,23 @@ use super::message::{AccountLoaded, ConfirmationResult, FeatureReply, JobsFinish
 /// type.
 #[derive(Debug)]
 pub(super) enum FollowUp {
-    /// Hand a stanza to accounts of this shard.
+    /// Route stanzas to accounts of this shard.
     Receive(Routed),
-    /// Hand an input to an account.
+    /// Pass an input to an account.
     Input(BareJid, Input, Option<Permit>),
     /// Reroute the unsent deliveries of a session that has moved to another node.
     Resend(BareJid, Vec<Delivery>),
-    /// A load could not be started.
+    /// Report the failure of an account load that could not be started.
     Loaded(Box<AccountLoaded>),
-    /// A write could not be started.
+    /// Report the failure of store jobs that could not be started.
     Written(JobsFinished),
-    /// A confirmation write could not be started.
+    /// Report the failure of a confirmation write that could not be started.
     Noted(Box<ConfirmationResult>),
-    /// A feature has answered.
+    /// Route a feature's answer to an IQ request.
     Replied(Box<FeatureReply>),
 }
 
-/// The follow-ups, in order.
+/// The queue of a shard's follow-up work.
 #[derive(Debug, Default)]
 pub(super) struct FollowUps(VecDeque<FollowUp>);
 
@@ -45,7 +45,7 @@ impl FollowUps {
         self.0.is_empty()
     }
 
-    /// Returns deliveries for a session that is gone to its home.
+    /// Returns the deliveries for an ended session to the home of its account.
     pub(super) fn undelivered(
         &mut self,
         account: &BareJid,

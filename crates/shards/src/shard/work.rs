@@ -15,8 +15,8 @@ use super::slot::Slot;
 use super::slots::SlotIndex;
 use crate::metrics::{Outcome, Queue};
 
-/// How long a stanza may be queued before it bounces. With the store's timeout, a home settles every stanza within 30
-/// seconds.
+/// How long a stanza may be queued before it bounces. Together with the store's timeout, this means that a home
+/// delivers, stores or bounces every stanza within 30 seconds.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The queue timeout for a stanza that waits for another node. Longer than it takes to declare a frozen node dead.
@@ -107,7 +107,8 @@ impl LocalHomes {
         }
     }
 
-    /// Handles `first` and then the queue, as far as the store allows. `steps` already wait for the store.
+    /// Handles the input `first` and then the account's queue, as far as running store jobs allow. `steps` are earlier
+    /// steps that already wait for the store.
     pub(super) fn work(
         &mut self,
         place: SlotIndex,
@@ -147,7 +148,8 @@ impl LocalHomes {
                 promised: cause.is_awaited(),
                 is_only_home: self.remote.is_none(),
             };
-            // Presence is most of the fan-out, and needs no error if the account fails.
+            // Keep a copy of the stanza, to bounce it if the account panics. Inbound presence is skipped, because it
+            // is most of the traffic and needs no error.
             let spare = input.owed_an_error();
             #[cfg(test)]
             if super::tests::breaks_account(&input) {
@@ -185,7 +187,7 @@ impl LocalHomes {
         }
     }
 
-    /// Performs the immediate effects of a step.
+    /// Performs the actions of a step that do not wait for the store.
     fn perform_all(&mut self, account: &BareJid, step: &mut Step, cause: &Cause) {
         for effect in step.effects.0.drain(..) {
             self.perform(account, effect, cause.permit.as_ref());
@@ -290,7 +292,8 @@ impl LocalHomes {
         self.dispatcher.take_back(before);
         let remote = self.remote.as_mut().map(|it| it.take_overdue(long_before));
         let remote = remote.unwrap_or_default();
-        // Another node may resend before this one has learnt of the failure.
+        // Stanzas from other nodes get the longer timeout, because those nodes may resend after a failover that this
+        // node has not noticed yet.
         let limit = |waits_for_nodes: bool, source: Source| {
             if waits_for_nodes || source != Source::Here {
                 long_before
@@ -313,7 +316,7 @@ impl LocalHomes {
                 if let Kind::Message(_) = stanza.kind {
                     self.metrics.accept();
                 }
-                // Not through the queue of the account, which is full.
+                // Send the error straight to the session, bypassing the account's queue, which is full.
                 let (account, stanza) = (session.jid.bare(), stanza.with_from(session.jid));
                 let returned = Effect::Return(session.id, stanza, Box::new(error()));
                 self.perform(&account, returned, permit);
@@ -332,7 +335,7 @@ impl LocalHomes {
                     .send(Effect::Settled(stanza.kind, Outcome::Dropped), None);
             }
             Input::Probed { from } => self.store.queue_existence_check(account, from, &self.rules),
-            // Its home may have crashed with another node, but its resource must still be freed.
+            // The session's home may have crashed with another node, but its resource must still be freed.
             Input::Unbound { session, .. } => {
                 self.perform(account, Effect::Forget(session.id), permit);
             }

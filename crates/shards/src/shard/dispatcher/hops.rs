@@ -1,4 +1,4 @@
-//! Sends each other shard one batch when a message has been handled.
+//! Batches the stanzas for other shards, and sends each shard one batch after every actor message.
 
 use std::sync::Arc;
 
@@ -17,12 +17,12 @@ const MAX_BUFFERED_STANZAS: usize = 65_536;
 const INITIAL_BATCH_CAPACITY: usize = 8;
 
 impl Dispatcher {
-    /// How many messages wait for other shards.
+    /// The number of `<message/>` stanzas that wait in batches for other shards.
     pub(in crate::shard) fn messages(&self) -> i64 {
         self.hops.iter().flatten().map(Routed::messages).sum()
     }
 
-    /// Queues stanzas for a shard, with a clone of `permit`.
+    /// Queues stanzas for the shard with the index `home`. They hold the sender's credit through a clone of `permit`.
     pub(super) fn enqueue(&mut self, content: Stanzas, home: usize, permit: Option<&Permit>) {
         let routed = Routed {
             content,

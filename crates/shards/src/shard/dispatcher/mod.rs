@@ -15,7 +15,7 @@ use super::tasks::Tasks;
 use super::todo::{FollowUp, FollowUps};
 use crate::metrics::{Lost, Metrics, Outcome};
 
-/// The outgoing side of one shard.
+/// Routes the outgoing stanzas of one shard's accounts to shards and services.
 pub(super) struct Dispatcher {
     rules: Arc<AccountEnv>,
     tasks: Tasks,
@@ -23,9 +23,9 @@ pub(super) struct Dispatcher {
     metrics: Metrics,
     /// The batch for each other shard.
     hops: Vec<Vec<Routed>>,
-    /// A batch waits for a shard whose mailbox was full.
+    /// Whether a batch must be retried, because the mailbox of its shard was full.
     pub(super) is_waiting: bool,
-    /// Work for this shard itself.
+    /// Follow-up work that this shard does before it takes its next actor message.
     pub(super) todo: FollowUps,
 }
 
@@ -42,7 +42,7 @@ impl Dispatcher {
         }
     }
 
-    /// Performs an effect that concerns no session of this shard.
+    /// Performs an account's action that involves no session of this shard, such as routing or bouncing a stanza.
     pub(super) fn send(&mut self, effect: Effect, permit: Option<&Permit>) {
         match effect {
             Effect::Route(stanza) => self.route(stanza, None, permit),
@@ -101,8 +101,8 @@ impl Dispatcher {
         }
     }
 
-    /// Counts a settled stanza, and records the latency of an offline message. Sessions record that of delivered
-    /// ones.
+    /// Counts the routing outcome of a stanza, and records the latency of a message that was stored offline. Sessions
+    /// record the latency of delivered messages.
     fn settle(&self, kind: Kind, outcome: Outcome, permit: Option<&Permit>) {
         self.metrics.settle(kind, outcome);
         if let (Kind::Message(_), Outcome::Offline, Some(permit)) = (kind, outcome, permit) {

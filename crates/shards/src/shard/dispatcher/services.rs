@@ -9,7 +9,7 @@ use rookery_stanza::{IngressId, PresenceType, Stanza};
 use super::Dispatcher;
 
 impl Dispatcher {
-    /// Hands a stanza to the component that serves its domain, or returns it to its sender.
+    /// Passes a stanza to the service of its domain, or bounces it if the service rejects it.
     pub(super) fn send_to_service(
         &mut self,
         stanza: Stanza,
@@ -25,7 +25,7 @@ impl Dispatcher {
 
     /// Bounces the stanzas that services did not read in time.
     pub(in crate::shard) fn take_back(&mut self, before: Instant) {
-        // One shard is enough.
+        // All shards share the services' queues, so only the first shard checks them.
         if self.tasks.index > 0 {
             return;
         }

@@ -1,4 +1,4 @@
-//! The sender's side of an account whose home is on another node.
+//! Sends inputs to account homes on other nodes, and keeps them in order while those homes move.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,12 +18,12 @@ use crate::metrics::{Queue, StaleAction};
 #[derive(Debug)]
 pub(super) struct RemoteHome {
     pub(super) outbox: Outbox<QueuedInput>,
-    /// The sessions of the account that live here.
+    /// The account's sessions that are on this node.
     pub(super) sessions: Vec<SessionId>,
-    /// Sessions whose unbind is unconfirmed. If it is returned, the next home needs their state to announce their
-    /// end.
+    /// Ended sessions whose unbind the home has not confirmed. If the unbind is returned, the next home needs their
+    /// state to send their unavailable presence.
     pub(super) ended: Vec<Registration>,
-    /// Counts their stanzas in flight to that home.
+    /// Counts the local sessions' stanzas that are in flight to the remote home.
     pub(super) sent: InFlight,
 }
 
@@ -39,12 +39,12 @@ impl RemoteHome {
         }
     }
 
-    /// The number of messages in its outbox.
+    /// The number of `<message/>` stanzas that wait in the outbox for this home.
     pub(super) fn messages(&self) -> i64 {
         self.outbox.items().map(|(input, _)| input.messages()).sum()
     }
 
-    /// Whether it has local sessions or unsettled messages, and so must be remembered.
+    /// Whether this entry must be kept, because the account has local sessions or unacknowledged peer messages.
     pub(super) fn is_needed(&self, nodes: &dyn Nodes) -> bool {
         !self.sessions.is_empty() || !self.outbox.is_idle(nodes.settled(self.outbox.owner()))
     }
@@ -80,7 +80,7 @@ impl ClusterState {
             return;
         }
         let recall = Envelope::from(PeerMessage::Recall(account.clone()));
-        // If that node is down, all its unsettled messages are returned anyway.
+        // If that node is down, all its unacknowledged messages come back without a recall.
         if let Ok(number) = self.nodes.post(home.outbox.owner(), recall) {
             home.outbox.posted(number);
         }
@@ -173,7 +173,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Resends an input that a former home has not settled. It is older than the inputs that wait for that home to settle.
+    /// Resends an input that a former home has not acknowledged. It goes ahead of any held inputs, which are newer.
     fn resend(&mut self, account: &BareJid, input: Input, cause: Cause) {
         let remote = self.local.remote.as_mut().filter(|_| input.is_of_session());
         match remote.and_then(|remote| remote.behind.get_mut(account)) {
@@ -212,7 +212,7 @@ impl NodeProtocol<'_> {
             let is_its =
                 |(input, _): &&QueuedInput| matches!(input, Input::Suspend(it) if it == id);
             if let Some(port) = self.local.sessions.ports.get_mut(id) {
-                // The former home answers nothing more.
+                // The former home sends no more answers, so only the suspension requests being resent are open.
                 port.suspension.unanswered = waiting.iter().filter(is_its).count();
             }
         }
@@ -229,7 +229,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Releases the held inputs of accounts whose stanzas through former homes have all settled.
+    /// Releases the held inputs of accounts that no longer have stanzas in flight through former homes.
     pub(super) fn catch_up(&mut self) {
         let Some(remote) = &mut self.local.remote else {
             return;
@@ -264,7 +264,8 @@ impl NodeProtocol<'_> {
         })
     }
 
-    /// Handles a node going down: registers local sessions with the new homes, and resends the unsettled messages.
+    /// Handles a node going down: registers local sessions with their new homes, and resends the messages that the
+    /// node has not acknowledged.
     pub(in crate::shard) fn fell(&mut self, node: NodeId, unsettled: Vec<Envelope>) {
         let Some(remote) = &mut self.local.remote else {
             return;

@@ -14,7 +14,8 @@ use super::ClusterState;
 use super::NodeProtocol;
 use crate::metrics::{HomeMove, Outcome};
 
-/// A session's unsent deliveries with their permits, which stay unsettled until the next home has them.
+/// A session's unsent deliveries, with the permits that delay their senders' acknowledgements until the next home has
+/// them.
 type UnsentDeliveries = (Vec<Delivery>, Vec<Permit>);
 
 // === impl ClusterState ===
@@ -44,12 +45,12 @@ impl ClusterState {
         }
     }
 
-    /// Sends the collected returns to other nodes.
+    /// Sends the collected unprocessed inputs back to the nodes that sent them.
     pub(in crate::shard) fn send_back(&mut self) {
         self.returns.post(&*self.nodes);
     }
 
-    /// Marks a home as leaving, because a later home has opened the account's log.
+    /// Marks a home as leaving, because a newer home has opened the account's message log.
     pub(in crate::shard) fn fenced(&mut self, slot: &mut Slot, epoch: u64) {
         slot.shared().fenced_by = epoch;
         self.leaving.insert(slot.home.account.jid().clone());
@@ -94,7 +95,7 @@ impl ClusterState {
         self.returns.give_back(account, cause.source, cause.permit);
     }
 
-    /// Returns the queue of a home that leaves to the nodes that sent it. The result is what this node sent.
+    /// Returns the queued inputs of a leaving home to the nodes that sent them. The result is this node's own inputs.
     fn return_queue(
         &mut self,
         account: &BareJid,
@@ -163,7 +164,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Closes a leaving home if possible. Returns whether it is done.
+    /// Closes a leaving home if it has no work in progress. Returns whether the home is closed.
     fn leave(&mut self, account: &BareJid) -> bool {
         let there = self
             .local
@@ -269,7 +270,7 @@ impl NodeProtocol<'_> {
             return (self.remove_local_session(account, id), permits);
         }
         if let Some(remote_port) = &port.remote_port {
-            // Its node passes this state to the next home.
+            // The session's node passes this state to the next home.
             remote_port.tell_state(state.clone(), None);
         }
         let rest = std::mem::take(&mut port.outgoing);

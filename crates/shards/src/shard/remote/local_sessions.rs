@@ -13,7 +13,7 @@ use super::homes::RemoteHome;
 use super::{ClusterState, Location};
 use crate::metrics::StaleAction;
 
-/// Bytes queued for a client at which its remote home is informed, for backpressure.
+/// The size of a client's queue, in bytes, at which its remote home is told to slow down.
 const BACKPRESSURE_BYTES: usize = 64 * 1024;
 
 // === impl ClusterState ===
@@ -45,7 +45,7 @@ impl ClusterState {
         }
     }
 
-    /// Keeps the state of a session that has ended until its home confirms that.
+    /// Keeps the state of an ended session until its home has confirmed the unbind.
     fn keep_ended(&mut self, account: &BareJid, ended: Option<Registration>) {
         if let (Some(mut ended), Some(home)) = (ended, self.homes.get_mut(account)) {
             ended.is_suspended = false;
@@ -115,7 +115,7 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// The same as [`Self::remove_local_session`], but keeps its state until its home has confirmed the end.
+    /// Like [`Self::remove_local_session`], but keeps the session's state until its home has confirmed the unbind.
     pub(super) fn end_session(&mut self, account: &BareJid, session: SessionId) -> Vec<Delivery> {
         if let Some(remote) = &mut self.local.remote {
             remote.keep_ended(account, self.local.sessions.registration(session));
@@ -155,8 +155,8 @@ impl NodeProtocol<'_> {
         }
     }
 
-    /// Turns unsent deliveries into inputs. Skips logged rows, which the next home finds, and carbons, which stay in
-    /// the archive.
+    /// Turns unsent deliveries into inputs. Skips stored messages, which the next home finds in the message log, and
+    /// carbons, which stay in the archive.
     pub(super) fn sent_again(
         &self,
         batch: Vec<Delivery>,

@@ -102,7 +102,7 @@ impl NodeProtocol<'_> {
         sent
     }
 
-    /// Posts a peer message about these accounts.
+    /// Sends a peer message to a node, and records it in the outbox of each account in `about`.
     pub(super) fn post(
         &mut self,
         node: NodeId,
@@ -174,7 +174,7 @@ impl NodeProtocol<'_> {
 // === impl NodeProtocol: peer messages from other nodes ===
 
 impl NodeProtocol<'_> {
-    /// Takes a peer message from another node.
+    /// Handles a peer message from another node.
     pub(in crate::shard) fn message(&mut self, from: NodeId, envelope: Envelope) {
         let is_over = |remote: &super::ClusterState| remote.down_nodes.contains(&from);
         if self.local.remote.as_deref().is_some_and(is_over) {
@@ -207,7 +207,7 @@ impl NodeProtocol<'_> {
             PeerMessage::AskToRegister(account) => self.asked_to_register(&account),
             PeerMessage::Recall(account) => self.recalled(&account, cause),
             PeerMessage::Returned(back) => self.handle_returned(from, &back),
-            // The service router and the peer queues take these.
+            // These never reach a shard: the service router and the peer queues handle them.
             PeerMessage::ForService(..) | PeerMessage::Notice(_) | PeerMessage::Flush => {}
             PeerMessage::CloseAccount(account, reason) => self.close_by(&account, reason, cause),
         }

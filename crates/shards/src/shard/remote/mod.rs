@@ -44,7 +44,7 @@ use homes::RemoteHome;
 use releasing::ReleasedSession;
 pub(super) use remote_session::RemoteSession;
 
-/// Takes the inputs of accounts to their homes, here or on other nodes, and moves homes.
+/// Routes the inputs of accounts to their homes, on this node or another, and moves homes between nodes.
 ///
 /// It calls the local homes, and they never call it. Its state is [`ClusterState`], which they consult.
 pub(super) struct NodeProtocol<'a> {
@@ -61,11 +61,11 @@ pub(super) struct ClusterState {
     ingress: IngressIds,
     /// The remote homes that were recently sent to, or that have sessions here.
     homes: HashMap<BareJid, RemoteHome>,
-    /// Inputs of local sessions, held until their stanzas through the former home have settled.
+    /// Inputs of local sessions, held until their earlier stanzas through the former home are fully processed.
     behind: BTreeMap<BareJid, HeldInputs>,
-    /// Homes here that leave, or may have to.
+    /// Homes on this node that are moving to another node, or may have to.
     leaving: BTreeSet<BareJid>,
-    /// Homes here that wait until sessions have registered.
+    /// New homes on this node that wait for the account's sessions to register.
     gathering: BTreeSet<BareJid>,
     /// Inputs to return to their senders after the current message.
     pub(super) returns: Returns,
@@ -73,7 +73,7 @@ pub(super) struct ClusterState {
     asked: BTreeSet<BareJid>,
     /// Nodes that are down. Their late messages are ignored.
     down_nodes: BTreeSet<NodeId>,
-    /// When the last of them was declared dead.
+    /// When a node was last declared dead.
     pub(super) last_failover: Option<Instant>,
     /// Unbound sessions whose resources are not freed yet.
     released: Vec<ReleasedSession>,
@@ -83,10 +83,10 @@ pub(super) struct ClusterState {
     congested: Vec<(SessionId, bool)>,
 }
 
-/// Inputs that an account's sessions sent after its home moved. Bounded by their credit.
+/// Inputs that an account's sessions sent after its home moved. Their number is bounded by the sessions' flow control.
 #[derive(Debug, Default)]
 struct HeldInputs {
-    /// Their stanzas in flight through former homes.
+    /// Counts the sessions' earlier stanzas that are still in flight through each former home.
     former: Vec<InFlight>,
     waiting: InputQueue,
 }
@@ -94,7 +94,7 @@ struct HeldInputs {
 /// The destination of an input for an account.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Location {
-    /// The home is here.
+    /// The account's home is on this node.
     Here,
     /// The home is on this other node.
     There(NodeId),
@@ -107,7 +107,7 @@ enum Location {
 // === impl ClusterState ===
 
 impl ClusterState {
-    /// Creates the state. `ingress` must be globally unique.
+    /// Creates the cluster state of a shard. `ingress`, the prefix of deduplication ids, must be globally unique.
     pub(super) fn new(
         nodes: Arc<dyn Nodes>,
         services: Services,
@@ -135,7 +135,7 @@ impl ClusterState {
         }
     }
 
-    /// Where an input for an account goes.
+    /// Decides whether an input for an account is handled here, forwarded, held or returned.
     fn location(&mut self, account: &BareJid, source: Source, slots: &mut Slots) -> Location {
         if source == Source::Here
             && let Some(location) = self.known_location(account)
@@ -162,7 +162,7 @@ impl ClusterState {
         }
     }
 
-    /// Whether an account has sessions, by the routing table.
+    /// Whether the routing table lists any session of the account.
     pub(super) fn has_sessions(&self, account: &BareJid) -> bool {
         !self.nodes.sessions(account).is_empty()
     }
@@ -188,7 +188,7 @@ impl ClusterState {
         waiting.sum::<i64>() + behind.sum::<i64>()
     }
 
-    /// The epoch of a home that begins here; 0 if another node is the owner.
+    /// The fencing epoch for a home that opens on this node; 0 if another node owns the account.
     pub(super) fn epoch(&self, account: &BareJid) -> u64 {
         self.nodes.epoch(account).unwrap_or_default()
     }
@@ -228,7 +228,7 @@ impl NodeProtocol<'_> {
     }
 
     fn location(&mut self, account: &BareJid, source: Source) -> Location {
-        // A host is on every node.
+        // A host's own domain has a home on every node, so only accounts are looked up.
         match self
             .local
             .remote

@@ -18,7 +18,7 @@ const ARRIVAL_TIMEOUT: u64 = 20_000;
 // === impl ClusterState ===
 
 impl ClusterState {
-    /// Ends the wait of the homes whose sessions have all registered, or have ended.
+    /// Returns the accounts whose sessions have all registered or ended, and stops their homes from waiting.
     fn take_gathered(&mut self, slots: &mut Slots, now: u64) -> Vec<BareJid> {
         let own = self.nodes.own();
         let mut complete = Vec::new();
@@ -90,7 +90,7 @@ impl ClusterState {
 // === impl NodeProtocol: the nodes of the sessions ===
 
 impl NodeProtocol<'_> {
-    /// Registers the local sessions of an account with its home. The caller sends `waiting` afterwards.
+    /// Registers the local sessions of an account with its home. The caller then sends the inputs in `waiting`.
     pub(super) fn register_own(
         &mut self,
         account: &BareJid,
@@ -194,7 +194,8 @@ impl NodeProtocol<'_> {
                 port.is_suspended = session.is_suspended;
             }
         }
-        // A session that has just moved here registers before those that wait for the former home's recall answer.
+        // A session that has just moved here registers ahead of the other local sessions, which wait for the former
+        // home to answer the recall. So this node's registration is not complete yet.
         let is_first = |it: &ClusterState| from == it.nodes.own() && it.homes.contains_key(account);
         let is_first = self.local.remote.as_deref().is_some_and(is_first);
         if let Some(slot) = self.local.slots.of(account) {

@@ -1,4 +1,5 @@
-//! Frees the resource of an ended session once its rooms and its log have seen its end.
+//! Frees the resource of an ended session once its rooms have processed its departure and its delivery confirmations
+//! are persisted.
 
 use std::sync::Arc;
 
@@ -16,10 +17,11 @@ const DEPARTURE_TIMEOUT: u64 = 3000;
 pub(super) struct ReleasedSession {
     session: SessionKey,
     remote_port: Option<Arc<RemoteSession>>,
-    /// The credit of the input that unbound it.
+    /// The flow-control credit of the input that unbound the session.
     permit: Option<Permit>,
-    /// Its departures from rooms, and until when they are waited for, in unix milliseconds.
+    /// Counts the session's unavailable presence that is in flight to rooms.
     departures: InFlight,
+    /// The deadline for those rooms, in unix milliseconds.
     until: u64,
 }
 
@@ -35,7 +37,7 @@ impl ClusterState {
         let (session, remote_port) = if let Some(known) = known {
             known
         } else {
-            // Its previous home has crashed, but it may still hold its resource.
+            // The session is unknown because its previous home has crashed, but it may still hold its resource.
             let mut sessions = self.nodes.sessions(account).into_iter();
             let Some((session, node)) = sessions.find(|(key, _)| key.id == id) else {
                 return;
@@ -54,9 +56,10 @@ impl ClusterState {
         });
     }
 
-    /// Takes the local rooms out of the recipients of an ended session's last presence. Returns them with the session, and
-    /// a permit that delays the release of its resource: the next session may have another home, whose joins would overtake
-    /// this presence.
+    /// Removes the local rooms from the recipients of an ended session's last presence, and returns them.
+    ///
+    /// Also returns the session id, and a permit that delays the release of the session's resource. Without that delay
+    /// the next session, which may have another home, could join a room ahead of this presence.
     pub(in crate::shard) fn take_rooms(
         &self,
         presence: &Stanza,
@@ -73,7 +76,8 @@ impl ClusterState {
         Some((rooms, released.session.id, permit.by(&released.departures)))
     }
 
-    /// A permit without credit, used only to observe settlement.
+    /// Creates a permit that holds no flow-control credit, and serves only to observe when a stanza has been
+    /// processed.
     pub(super) fn empty_permit(&self) -> Permit {
         let nothing = Load::default();
         Credit::new(nothing).take(nothing, self.clock.now().into_std())
@@ -81,8 +85,8 @@ impl ClusterState {
 
     /// Frees the resources of unbound sessions, on their nodes.
     pub(in crate::shard) fn release(&mut self, slots: &mut Slots, now: u64) {
-        // The home may move after its last session, so persist confirmations first or the next home would deliver
-        // those rows again.
+        // The home may move after its last session has ended. So persist confirmations first, or the next home would
+        // deliver those messages again.
         let is_noted = |released: &mut ReleasedSession| {
             if !released.departures.is_over() && now < released.until {
                 return false;

@@ -12,8 +12,8 @@ use rookery_delivery::{
 };
 use rookery_lifecycle::Clock;
 
-/// Maximum bytes in transit to one session or queued there. More means that its node has been unresponsive for a long
-/// time.
+/// Maximum bytes in transit to one remote session or queued at it. More means that the session's node has been
+/// unresponsive for a long time.
 const MAX_QUEUED_BYTES: usize = 8 * 1024 * 1024;
 
 /// A handle to a session on another node.
@@ -25,9 +25,9 @@ pub(in crate::shard) struct RemoteSession {
     clock: Clock,
     /// Counts the deliveries in transit.
     sent: Arc<Credit>,
-    /// Bytes queued there for its client, as last reported.
+    /// Bytes queued for the client on the session's node, as last reported.
     waiting: AtomicUsize,
-    /// The state that was last sent to its node.
+    /// The serialised session state that was last sent to the session's node.
     state: Mutex<Bytes>,
 }
 
@@ -59,7 +59,7 @@ impl RemoteSession {
         self.waiting.store(bytes, Ordering::Relaxed);
     }
 
-    /// Sends a batch, in order. `permits` belong to the deliveries that are not stored anywhere.
+    /// Sends a batch of deliveries to the session, in order. `permits` hold the senders' credit for the unstored ones.
     pub(in crate::shard) fn hand_over(
         &self,
         batch: Vec<Delivery>,
@@ -77,7 +77,7 @@ impl RemoteSession {
         permits.push(self.sent.take(load, now));
         let posted = self.post(ToSession::Deliver(batch), Permit::of_all(permits));
         match posted.map_err(|envelope| envelope.message) {
-            // Its node is down, which will be reported shortly.
+            // The session's node is down, which the cluster will report shortly.
             Err(PeerMessage::ToSession(_, ToSession::Deliver(batch))) => {
                 let why = RejectReason::Gone;
                 Err(RejectedBatch { why, batch })
@@ -86,10 +86,10 @@ impl RemoteSession {
         }
     }
 
-    /// Sends the session a message.
+    /// Sends a peer message to the session on its node.
     pub(in crate::shard) fn tell(&self, to_session: ToSession, permit: Option<Permit>) {
         if self.post(to_session, permit).is_err() {
-            // Its node is gone, and it has ended.
+            // The session's node is down, so the session has ended.
             tracing::debug!(session = %self.key.jid, "message for a remote session dropped: its node is down");
         }
     }

@@ -1,4 +1,4 @@
-//! Sessions that live on other nodes and have their homes here.
+//! Sessions that are on other nodes and have their homes on this node.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,14 +20,14 @@ impl ClusterState {
         RemoteSession::new(&self.nodes, node, key.clone(), &self.clock)
     }
 
-    /// The sessions of an account that live here, by the routing table.
+    /// The sessions of an account that the routing table places on this node.
     pub(super) fn sessions_here(&self, account: &BareJid) -> BTreeSet<SessionId> {
         let sessions = self.nodes.sessions(account).into_iter();
         let here = sessions.filter(|(_, node)| *node == self.nodes.own());
         here.map(|(key, _)| key.id).collect()
     }
 
-    /// Whether a session lives on another node by now.
+    /// Whether the routing table places a session on another node.
     pub(in crate::shard) fn lives_elsewhere(&self, account: &BareJid, session: SessionId) -> bool {
         let mut sessions = self.nodes.sessions(account).into_iter();
         sessions.any(|(key, node)| key.id == session && node != self.nodes.own())
@@ -54,7 +54,7 @@ impl ClusterState {
         !sessions.any(|(key, node)| key.id == *session && node != from)
     }
 
-    /// The sessions of a home here that lived on other nodes, and that the routing table no longer has.
+    /// The remote sessions of a local home that the routing table no longer lists, and that have therefore ended.
     pub(in crate::shard) fn former_sessions(
         &self,
         slot: &Slot,
@@ -74,7 +74,7 @@ impl ClusterState {
         bound.into_iter().filter(is_over).filter_map(key).collect()
     }
 
-    /// The sessions of homes here that have ended with this node.
+    /// The sessions of local homes that were lost when `node` went down.
     pub(super) fn sessions_lost_with(&self, node: NodeId, sessions: &Sessions) -> Vec<SessionKey> {
         let bound = sessions
             .ports

@@ -27,26 +27,26 @@ const MAX_SUSPENDED_DELIVERIES: usize = 10_000;
 /// whole negotiation, and must not time out over this.
 const UNBIND_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The sessions of one shard's accounts that live here, or have their home here.
+/// The sessions of one shard's accounts: those on this node, and remote ones whose home is on this node.
 pub(super) struct Sessions {
     metrics: Metrics,
     pub(super) ports: BySession<Port>,
     /// Sessions that wait for a resource.
     pub(super) binding: BySession<BindingSession>,
-    /// Sessions that have a batch.
+    /// Sessions that have a batch of deliveries waiting to be flushed.
     pub(super) touched: Vec<SessionId>,
     /// Sessions that were asked to end and have not ended yet.
     closing: BySession<Close>,
-    /// Deadlines to unbind, in order.
+    /// The deadlines by which closed sessions must unbind, earliest first.
     expiring: VecDeque<(Instant, BareJid, SessionId)>,
 }
 
-/// The result of handing a session its batch.
+/// The result of sending a session its batch of deliveries.
 pub(super) enum FlushResult {
     /// The session has no batch, or is suspended.
     Nothing,
     Taken,
-    /// The session rejected the batch. Includes the permits of the unlogged stanzas.
+    /// The session rejected the batch. Includes the senders' credit for the unstored stanzas in it.
     Refused(BareJid, RejectedBatch, Option<Permit>),
 }
 
@@ -78,7 +78,7 @@ impl Sessions {
             Some(port) => {
                 let may_return = port.is_suspended || !port.is_here();
                 if may_return && delivery.custody.row().is_none() || delivery.stanza.is_request() {
-                    // The stanza is not logged, so its sender may have to resend it.
+                    // The stanza is not stored, so delay its sender's acknowledgement in case it has to be resent.
                     port.permits.extend(permit.cloned());
                 }
                 if port.outgoing.is_empty() {
@@ -93,7 +93,7 @@ impl Sessions {
         }
     }
 
-    /// Answers a request to bind.
+    /// Answers a session's request to bind a resource, and on success creates the session's port.
     pub(super) fn bound(
         &mut self,
         account: Option<&BareJid>,
@@ -156,7 +156,7 @@ impl Sessions {
         }
     }
 
-    /// Hands a session its batch.
+    /// Sends a session its batch of deliveries.
     pub(super) fn hand_over(&mut self, session: SessionId) -> FlushResult {
         let port = self.ports.get_mut(&session);
         let has_some = |port: &&mut Port| !port.outgoing.is_empty() && !port.is_suspended;
@@ -197,7 +197,7 @@ impl Sessions {
         }
     }
 
-    /// Updates the state of a session in the metrics. Only its own node counts it.
+    /// Updates the state of a session in the metrics. A session is counted only on its own node.
     pub(super) fn count_as(&mut self, session: SessionId, state: SessionState) {
         let port = self.ports.get_mut(&session);
         if let Some(port) = port.filter(|port| port.remote_port.is_none()) {
@@ -239,7 +239,7 @@ impl Sessions {
         self.expiring.push_back((until, account.clone(), session));
     }
 
-    /// Reports the sessions that have missed that deadline, and frees spare memory.
+    /// Reports the sessions that have missed their deadline to unbind, and frees spare memory.
     pub(super) fn sweep(&mut self, now: Instant, todo: &mut FollowUps) {
         while self.expiring.front().is_some_and(|it| it.0 <= now)
             && let Some((_, account, session)) = self.expiring.pop_front()

@@ -15,7 +15,8 @@ use crate::shard::remote::RemoteSession;
 use crate::shard::slot::Slot;
 use crate::shard::todo::FollowUps;
 
-/// How many recently confirmed rows are remembered for a session, so that the next home does not deliver them again.
+/// How many recently confirmed messages are remembered for a session, so that the next home does not deliver them
+/// again.
 const MAX_CONFIRMED_ROWS: usize = 200;
 
 impl Sessions {
@@ -27,7 +28,8 @@ impl Sessions {
         }
     }
 
-    /// A session whose home is elsewhere reports its state, so it is not moving.
+    /// Records the state that a session with a remote home has reported, and resumes deliveries: the report means that
+    /// the session is not moving.
     pub(in crate::shard) fn stays(&mut self, session: SessionId, state: SessionState) {
         self.count_as(session, state);
         self.resume_port(session);
@@ -59,7 +61,7 @@ impl Sessions {
         remote_port.suspend(state, permit.cloned());
     }
 
-    /// Stores the home's state for a local session.
+    /// Caches the home's state for a local session, so that the session can register with the next home.
     pub(in crate::shard) fn keep_state(
         &mut self,
         session: SessionId,
@@ -110,7 +112,7 @@ impl Sessions {
         })
     }
 
-    /// Records that the client of a local session has confirmed these rows.
+    /// Records that the client of a local session has confirmed these stored messages.
     pub(in crate::shard) fn note_confirmed(&mut self, session: SessionId, rows: &[RowId]) {
         let port = self.ports.get_mut(&session);
         if let Some(known) = port.and_then(|port| port.known.as_mut()) {
@@ -177,8 +179,8 @@ impl Sessions {
         }
     }
 
-    /// A session registers with its home on this node. `remote_port` is set if it is on another node. Its pending
-    /// batch follows it.
+    /// Connects a session that registers with its home on this node. `remote_port` is set if the session is on another
+    /// node. Deliveries that were pending for the session are kept.
     pub(in crate::shard) fn connect(
         &mut self,
         key: &SessionKey,

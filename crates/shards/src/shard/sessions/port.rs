@@ -1,4 +1,4 @@
-//! The port of one session.
+//! A shard's entry for one session: its handle, pending deliveries and cached state.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -17,41 +17,42 @@ use crate::shard::remote::RemoteSession;
 pub(in crate::shard) struct Port {
     pub(in crate::shard) port: Arc<dyn SessionPort>,
     pub(in crate::shard) jid: Jid,
-    /// Its handle, if it is on another node.
+    /// The handle of the session, if the session is on another node.
     pub(in crate::shard) remote_port: Option<Arc<RemoteSession>>,
-    /// Its state in the metrics.
+    /// The state under which the metrics count the session.
     pub(in crate::shard) state: SessionState,
-    /// The batch that it gets after the current actor message.
+    /// The deliveries that the session gets after the current actor message.
     pub(in crate::shard) outgoing: Vec<Delivery>,
-    /// Permits of the requests in `outgoing`, and of its other unstored stanzas if it is on another node or moves.
+    /// The senders' credit for the IQ requests in `outgoing`. For a remote or moving session, also that for the other
+    /// unstored stanzas.
     pub(in crate::shard) permits: Vec<Permit>,
-    /// It is moving to another node, and gets no deliveries until it continues.
+    /// Whether the session is moving to another node, and so gets no deliveries until it resumes.
     pub(in crate::shard) is_suspended: bool,
-    /// Its suspension requests, if it is local.
+    /// The session's requests to be suspended, if the session is local.
     pub(in crate::shard) suspension: Suspension,
-    /// Its cached state, if it is local and its home is remote.
+    /// The session's cached state, if the session is local and its home is remote.
     pub(in crate::shard) known: Option<Box<CachedHomeState>>,
-    /// Serialises its queries with results. Created on first use.
+    /// Lets only one of the session's queries stream its results at a time. Created on first use.
     pub(in crate::shard) results: Option<Arc<Semaphore>>,
 }
 
-/// A session's requests to be suspended. It may give up a move and begin another before the home has answered the
-/// first.
+/// A session's requests to be suspended for a move. There can be several, because a session may cancel a move and
+/// begin another before the home has answered.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct Suspension {
     pub(in crate::shard) unanswered: usize,
-    /// It has not cancelled the latest request.
+    /// Whether the session has not cancelled its latest suspension request.
     pub(in crate::shard) is_wanted: bool,
 }
 
 /// The state of a local session whose home is remote, cached for registration with the next home.
 #[derive(Debug, Default)]
 pub(in crate::shard) struct CachedHomeState {
-    /// The state that its home last sent.
+    /// The serialised session state that the home last sent.
     pub(in crate::shard) state: Bytes,
-    /// Delivered rows that its client has not confirmed.
+    /// Stored messages that were delivered to the session and that its client has not confirmed.
     pub(in crate::shard) unconfirmed: UnconfirmedRows,
-    /// Recently confirmed rows. The home may crash or move before it has persisted them.
+    /// Recently confirmed messages, kept because the home may crash or move before it has persisted the confirmations.
     pub(in crate::shard) confirmed: VecDeque<RowId>,
 }
 
@@ -61,7 +62,7 @@ pub(in crate::shard) struct BindingSession {
     pub(in crate::shard) answer: BindReply,
     /// Deliveries that precede the bind result: messages to other clients that became durable during the bind.
     pub(in crate::shard) early: Vec<Delivery>,
-    /// The state that its home last sent, if the home is remote.
+    /// The serialised session state that the home last sent, if the home is remote.
     pub(in crate::shard) state: Bytes,
 }
 
@@ -129,7 +130,7 @@ impl Port {
         }
     }
 
-    /// Whether it lives here.
+    /// Whether the session is on this node.
     pub(in crate::shard) fn is_here(&self) -> bool {
         self.remote_port.is_none()
     }
