@@ -12,6 +12,7 @@ pub const SPECS: &[Spec] = &[
     STREAMS,
     FEDERATION,
     STREAM_LIMITS,
+    PRACTICES,
     AUTHENTICATION,
     SASL2,
     TOKENS,
@@ -256,6 +257,40 @@ const PASSWORDS: Spec = Spec {
 };
 
 /// End-to-end standards, for which the server only routes stanzas unchanged.
+const PRACTICES: Spec = Spec {
+    name: "practices",
+    source: "crates/stream",
+    standards: &[
+        complete(
+            "XEP-0170",
+            "Recommended Order of Stream Feature Negotiation",
+            "1.0",
+        ),
+        Standard {
+            document: "XEP-0175",
+            title: "Best Practices for Use of SASL ANONYMOUS",
+            version: "1.2",
+            status: Status::Complete,
+            note: "Off by default.",
+        },
+        Standard {
+            document: "XEP-0182",
+            title: "Application-Specific Error Conditions",
+            version: "1.1",
+            status: Status::Complete,
+            note: "Sends `stanza-too-big`.",
+        },
+        Standard {
+            document: "XEP-0205",
+            title: "Best Practices to Discourage Denial of Service Attacks",
+            version: "1.0.2",
+            status: Status::Partial,
+            note: "Limits connections, time to log in, resources, stanza size, bandwidth and offline storage, but not the number of recipients.",
+        },
+    ],
+    ..Spec::EMPTY
+};
+
 const PASSING_THROUGH: Spec = Spec {
     name: "passing_through",
     source: "crates/accounts",
@@ -266,6 +301,27 @@ const PASSING_THROUGH: Spec = Spec {
             Status::Complete,
             ROUTED,
         ),
+        Standard {
+            document: "XEP-0085",
+            title: "Chat State Notifications",
+            version: "2.1",
+            status: Status::Complete,
+            note: "Routed untouched. A chat state alone is neither stored nor archived.",
+        },
+        Standard {
+            document: "XEP-0249",
+            title: "Direct MUC Invitations",
+            version: "1.2",
+            status: Status::Complete,
+            note: ROUTED,
+        },
+        Standard {
+            document: "XEP-0333",
+            title: "Displayed Markers",
+            version: "1.0.0",
+            status: Status::Complete,
+            note: ROUTED,
+        },
         Standard {
             document: "XEP-0009",
             title: "Jabber-RPC",
@@ -299,7 +355,7 @@ const ROOMS: Spec = Spec {
             title: "Multi-User Chat",
             version: "1.35.5",
             status: Status::Complete,
-            note: "For users of this server and its components.",
+            note: "",
         },
         Standard {
             document: "XEP-0317",
@@ -338,6 +394,7 @@ const OFFLINE: Spec = Spec {
             "1.0.1",
         ),
         complete("XEP-0203", "Delayed Delivery", "2.0"),
+        complete("XEP-0334", "Message Processing Hints", "1.0.0"),
     ],
     // A server that stores offline messages advertises the `msgoffline` feature (XEP-0160 §4).
     host_features: &[ns::OFFLINE],

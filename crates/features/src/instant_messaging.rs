@@ -25,13 +25,22 @@ impl Feature for InstantMessaging {
         Spec {
             name: "instant_messaging",
             source: "crates/accounts",
-            standards: &[Standard {
-                document: "RFC 6121",
-                title: "XMPP: Instant Messaging and Presence",
-                version: "",
-                status: Status::Complete,
-                note: "",
-            }],
+            standards: &[
+                Standard {
+                    document: "RFC 6121",
+                    title: "XMPP: Instant Messaging and Presence",
+                    version: "",
+                    status: Status::Complete,
+                    note: "",
+                },
+                Standard {
+                    document: "XEP-0237",
+                    title: "Roster Versioning",
+                    version: "1.3",
+                    status: Status::Complete,
+                    note: "Now part of RFC 6121.",
+                },
+            ],
             ..Spec::EMPTY
         }
     }

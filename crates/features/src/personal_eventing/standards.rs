@@ -40,6 +40,27 @@ pub(super) const STANDARDS: &[Standard] = &[
         note: "Kept in sync with XEP-0048 bookmarks, in private storage and at the `storage:bookmarks` node.",
     },
     Standard {
+        document: "XEP-0048",
+        title: "Bookmarks",
+        version: "1.2",
+        status: Status::Complete,
+        note: "Converted to and from XEP-0402 bookmarks.",
+    },
+    Standard {
+        document: "XEP-0411",
+        title: "Bookmarks Conversion",
+        version: "1.1.0",
+        status: Status::Complete,
+        note: "",
+    },
+    Standard {
+        document: "XEP-0384",
+        title: "OMEMO Encryption",
+        version: "0.9.1",
+        status: Status::Complete,
+        note: "The server's part: keys in PEP, and encrypted messages stored and routed untouched.",
+    },
+    Standard {
         document: "XEP-0490",
         title: "Message Displayed Synchronization",
         version: "1.0.1",
@@ -108,6 +129,7 @@ pub(super) const FEATURES: &[&str] = &[
     "http://jabber.org/protocol/pubsub#rsm",
     "http://jabber.org/protocol/pubsub#subscribe",
     "http://jabber.org/protocol/pubsub#subscription-notifications",
+    "urn:xmpp:bookmarks-conversion:0",
     "urn:xmpp:bookmarks:1#compat",
     "urn:xmpp:bookmarks:1#compat-pep",
 ];

@@ -33,7 +33,7 @@ fn send(server: &mut TestServer, body: &str, hint: &str) {
     );
 }
 
-/// Sends a message that is stored for delivery but not archived (XEP-0334 §4.3).
+/// Sends a message that is stored for delivery but not archived (XEP-0334 §4.1).
 fn send_unarchived(server: &mut TestServer, body: &str) {
     send(server, body, "<no-permanent-store xmlns='urn:xmpp:hints'/>");
 }
