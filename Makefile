@@ -6,7 +6,7 @@ help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
 
 run: ## start a development server on loopback
-	cargo run --release
+	cargo run --profile quick
 
 cluster: ## start three nodes and a Redis on loopback, which are one server
 	.ci/setup cluster
