@@ -25,7 +25,9 @@ pub enum HashingError {
     #[error("the password hashing queue is full; try again later")]
     Busy,
     /// The runtime has stopped, or the job has panicked.
-    #[error("password hashing was interrupted: the server is stopping, or the hashing job panicked")]
+    #[error(
+        "password hashing was interrupted: the server is stopping, or the hashing job panicked"
+    )]
     Ended,
 }
 

@@ -370,7 +370,8 @@ impl AccountMessage {
         let entity = Entity::from_record(&account, &self.credentials);
         let copy = AccountCopy {
             account,
-            entity: entity.map_err(|_| RecordError::Field("the account's credentials cannot be read"))?,
+            entity: entity
+                .map_err(|_| RecordError::Field("the account's credentials cannot be read"))?,
             roster: Roster {
                 version: self.roster_version,
                 floor: self.roster_floor,

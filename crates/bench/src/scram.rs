@@ -100,7 +100,9 @@ impl Exchange {
             ));
         }
         if iterations > MAX_ITERATIONS {
-            return Err(BenchError::Scram("the server's iteration count is too high"));
+            return Err(BenchError::Scram(
+                "the server's iteration count is too high",
+            ));
         }
         let fits = |keys: &Keys| keys.salt == salt && keys.iterations == iterations;
         let known = keys.take().filter(fits);

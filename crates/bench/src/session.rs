@@ -278,7 +278,9 @@ impl Session {
         if last.is_answered_by(&decoded(&success)?) {
             Ok(())
         } else {
-            Err(BenchError::Scram("wrong server signature: the server does not know the password"))
+            Err(BenchError::Scram(
+                "wrong server signature: the server does not know the password",
+            ))
         }
     }
 

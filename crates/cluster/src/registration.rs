@@ -113,7 +113,9 @@ impl Registration<'_> {
                 Ok(Registered { run, proposed_at })
             }
             Answer::Refused(refusal) => Err(ClusterError::Refused(refusal)),
-            other => Err(ClusterError::Stopped(format!("unexpected reply to this node's registration: {other:?}"))),
+            other => Err(ClusterError::Stopped(format!(
+                "unexpected reply to this node's registration: {other:?}"
+            ))),
         }
     }
 

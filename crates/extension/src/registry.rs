@@ -39,7 +39,9 @@ pub enum RegistryError {
         feature: &'static str,
     },
     /// Two features store records of the same kind.
-    #[error("two features store records of the kind {kind:?} (the second is {feature}); this is a bug")]
+    #[error(
+        "two features store records of the kind {kind:?} (the second is {feature}); this is a bug"
+    )]
     Kind {
         /// The record kind that both features use.
         kind: &'static str,
@@ -47,7 +49,9 @@ pub enum RegistryError {
         feature: &'static str,
     },
     /// Two features serialise session data under the same name.
-    #[error("two features serialise session data as {name:?} (the second is {feature}); this is a bug")]
+    #[error(
+        "two features serialise session data as {name:?} (the second is {feature}); this is a bug"
+    )]
     Written {
         /// The session data name that both features use.
         name: &'static str,

@@ -54,7 +54,9 @@ struct FileState {
 enum ReloadError {
     #[error("the configuration is empty")]
     Empty,
-    #[error("host: {0} is still served, but no longer named in the file; restart the server to remove it")]
+    #[error(
+        "host: {0} is still served, but no longer named in the file; restart the server to remove it"
+    )]
     HostGone(String),
     #[error(transparent)]
     Settings(#[from] Problems),

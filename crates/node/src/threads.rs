@@ -132,7 +132,10 @@ impl Arbiters {
             };
             let beat = beat(index, heartbeats.clone(), clock.clone(), Some(pulse));
             if !arbiter.spawn(beat) {
-                tracing::error!(index, "a worker thread exited during start-up; this is a bug");
+                tracing::error!(
+                    index,
+                    "a worker thread exited during start-up; this is a bug"
+                );
             }
         }
         Self { arbiters }

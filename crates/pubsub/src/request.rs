@@ -263,7 +263,8 @@ fn node(element: &Element) -> Result<Box<str>, StanzaError> {
 /// Checks the length of a node name or item id.
 fn name(name: &str) -> Result<Box<str>, StanzaError> {
     if name.len() > MAX_NAME_BYTES {
-        return Err(StanzaError::new(Condition::NotAcceptable).with_text("the node name or item id is too long"));
+        return Err(StanzaError::new(Condition::NotAcceptable)
+            .with_text("the node name or item id is too long"));
     }
     Ok(name.into())
 }

@@ -106,7 +106,9 @@ pub(crate) enum NotFound {
     NoServer,
     #[error("the domain has no server: {0} has no address")]
     NoAddress(String),
-    #[error("the remote server's address {0} is in a private network; see federation.private_networks")]
+    #[error(
+        "the remote server's address {0} is in a private network; see federation.private_networks"
+    )]
     Private(IpAddr),
     #[error("DNS lookup failed: {0}")]
     Dns(NetError),

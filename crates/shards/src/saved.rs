@@ -107,7 +107,9 @@ impl Record for SavedAccount {
             let jid: Jid =
                 (session.jid.parse()).map_err(|_| RecordError::Field("invalid session JID"))?;
             if jid.bare() != account {
-                return Err(RecordError::Field("a saved session belongs to another account"));
+                return Err(RecordError::Field(
+                    "a saved session belongs to another account",
+                ));
             }
             let id = SessionId(session.id);
             Ok((SessionKey { jid, id }, session.written))

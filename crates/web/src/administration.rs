@@ -109,7 +109,12 @@ impl Administration {
             return Err(self.deny(Denial::NoToken, missing));
         };
         let actor = tokens.find(token, from);
-        actor.ok_or_else(|| self.deny(Denial::UnknownToken, "this token is not known: it matches no [[admin.token]]"))
+        actor.ok_or_else(|| {
+            self.deny(
+                Denial::UnknownToken,
+                "this token is not known: it matches no [[admin.token]]",
+            )
+        })
     }
 
     fn deny(&self, denial: Denial, reason: &str) -> HttpResponse {

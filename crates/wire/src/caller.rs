@@ -68,7 +68,9 @@ pub enum CallerError {
         meant: u64,
     },
     /// The caller uses another protocol version.
-    #[error("RPC refused: this node speaks version {VERSION} of the protocol between nodes, the caller {0}")]
+    #[error(
+        "RPC refused: this node speaks version {VERSION} of the protocol between nodes, the caller {0}"
+    )]
     Version(u32),
 }
 

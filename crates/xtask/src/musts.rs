@@ -106,7 +106,11 @@ fn check(table: &str, shown: &KnownEvidence) -> Vec<Finding> {
             Ok((demand, scenes)) => {
                 named.extend(scenes);
                 if !seen.insert(demand) {
-                    findings.push(Finding::line(TABLE, index, "this requirement is listed twice"));
+                    findings.push(Finding::line(
+                        TABLE,
+                        index,
+                        "this requirement is listed twice",
+                    ));
                 }
             }
             Err(message) => findings.push(Finding::line(TABLE, index, message)),

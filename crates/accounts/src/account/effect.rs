@@ -398,7 +398,10 @@ impl fmt::Debug for Effect {
                 .field("from", from)
                 .field("to", to)
                 .finish(),
-            Self::Unknown(message) => f.debug_tuple("BounceUnknownAccount").field(message).finish(),
+            Self::Unknown(message) => f
+                .debug_tuple("BounceUnknownAccount")
+                .field(message)
+                .finish(),
             Self::Bounce(stanza, error) => {
                 f.debug_tuple("Bounce").field(stanza).field(error).finish()
             }

@@ -30,7 +30,9 @@ pub(super) async fn with_nodes(
             Duration::ZERO
         };
     let mut checked = Vec::new();
-    let mut outcome = Err(Failure::Failed("the node names resolve to no address".to_owned()));
+    let mut outcome = Err(Failure::Failed(
+        "the node names resolve to no address".to_owned(),
+    ));
     loop {
         match nodes_at(names).await {
             Ok(nodes) if nodes != checked => {

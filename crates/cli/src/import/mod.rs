@@ -139,8 +139,9 @@ fn address(jid: &str, hosts: &[&str]) -> Result<BareJid, String> {
 }
 
 fn encoding(name: &str) -> Result<&'static Encoding, &'static str> {
-    Encoding::for_label(name.as_bytes())
-        .ok_or("unknown encoding; save the file as UTF-8, or name one such as windows-1252 or shift_jis")
+    Encoding::for_label(name.as_bytes()).ok_or(
+        "unknown encoding; save the file as UTF-8, or name one such as windows-1252 or shift_jis",
+    )
 }
 
 /// Reads the JIDs and passwords from a file in the format of `rookery user import`.

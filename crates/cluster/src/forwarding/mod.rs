@@ -134,7 +134,9 @@ impl Forwarder {
     /// Starts dispatching incoming peer messages to `handler`.
     pub fn open(&self, handler: Arc<dyn ClusterHandler>) {
         if self.shared.handler.set(handler).is_err() {
-            tracing::error!("bug: a handler for peer messages was registered twice; the second is ignored");
+            tracing::error!(
+                "bug: a handler for peer messages was registered twice; the second is ignored"
+            );
         }
     }
 

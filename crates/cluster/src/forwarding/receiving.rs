@@ -50,7 +50,9 @@ impl ForwardingService {
     /// Starts accepting peer messages.
     pub(crate) fn open(&self, forwarder: Forwarder) {
         if self.0.set(forwarder).is_err() {
-            tracing::error!("bug: the forwarding service was started twice; the second forwarder is ignored");
+            tracing::error!(
+                "bug: the forwarding service was started twice; the second forwarder is ignored"
+            );
         }
     }
 }
@@ -64,10 +66,11 @@ impl Forwarding for ForwardingService {
         request: Request<Streaming<wire::Batch>>,
     ) -> Result<Response<ProgressStream>, Status> {
         let caller = request.extensions().get::<Caller>();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
+        let caller = caller
+            .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let forwarder = self.0.get();
-        let forwarder =
-            forwarder.ok_or_else(|| Status::unavailable("this node accepts no peer messages yet"))?;
+        let forwarder = forwarder
+            .ok_or_else(|| Status::unavailable("this node accepts no peer messages yet"))?;
         let caller = caller.clone();
         let answers = forwarder.accept(&caller, request.into_inner().boxed())?;
         Ok(Response::new(answers))

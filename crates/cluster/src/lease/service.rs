@@ -39,7 +39,8 @@ impl Leases for Service {
     ) -> Result<Response<RenewResponse>, Status> {
         self.is_meant(&request)?;
         let caller = request.extensions().get::<Caller>().cloned();
-        let caller = caller.ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
+        let caller = caller
+            .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let run = RunId(caller.run_id);
         let unreachable = request.into_inner().unreachable;
         let unreachable = unreachable.into_iter().map(RunId).collect();
@@ -51,7 +52,9 @@ impl Leases for Service {
         let mut witness = member.leases.witness.lock();
         let is_new = !witness.knows(run);
         if is_over || !witness.renew(run, unreachable, boot_time()) {
-            return Err(Status::aborted("lease not renewed: the calling node was declared dead"));
+            return Err(Status::aborted(
+                "lease not renewed: the calling node was declared dead",
+            ));
         }
         drop(witness);
         // Update the caller's address: followers exchange no Raft calls, so an old address would stay for ever.

@@ -244,7 +244,12 @@ impl RaftStateMachine<Group> for Machine {
 impl RaftSnapshotBuilder<Group> for Builder {
     async fn build_snapshot(&mut self) -> Result<Snapshot<Group>, StorageError> {
         let failed = |error: FileError| StorageIOError::write_snapshot(None, AnyError::new(&error));
-        let stopped = || StorageIOError::write_snapshot(None, AnyError::error("snapshot built twice, or aborted"));
+        let stopped = || {
+            StorageIOError::write_snapshot(
+                None,
+                AnyError::error("snapshot built twice, or aborted"),
+            )
+        };
         let snapshot = self.snapshot.take().ok_or_else(stopped)?;
         let done = Metrics::time(&self.duration);
         let (header, directory) = (self.header.clone(), self.directory.clone());

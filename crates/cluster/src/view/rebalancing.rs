@@ -175,7 +175,8 @@ impl PeerSessions {
         let members = self.view.table.members();
         let member = members.get(id);
         let address = member.map(|member| Arc::clone(&member.address));
-        let address = address.ok_or_else(|| Status::not_found("cannot rebalance: the cluster has no such node"))?;
+        let address = address
+            .ok_or_else(|| Status::not_found("cannot rebalance: the cluster has no such node"))?;
         let told = self.view.peers.rebalance(id, &address, request).await;
         told.map_err(|status| match status.code() {
             Code::Unimplemented => {

@@ -30,14 +30,18 @@ impl SessionsService {
     /// Registers this node's sessions.
     pub(super) fn open(&self, local_sessions: Arc<dyn LocalSessions>) {
         if self.local_sessions.set(local_sessions).is_err() {
-            tracing::error!("bug: the local sessions were registered twice; the second registration is ignored");
+            tracing::error!(
+                "bug: the local sessions were registered twice; the second registration is ignored"
+            );
         }
     }
 
     /// Registers this node's HTTP sessions.
     pub fn open_http(&self, over_http: Arc<dyn HttpSessions>) {
         if self.over_http.set(over_http).is_err() {
-            tracing::error!("bug: the HTTP sessions were registered twice; the second registration is ignored");
+            tracing::error!(
+                "bug: the HTTP sessions were registered twice; the second registration is ignored"
+            );
         }
     }
 }
@@ -89,7 +93,8 @@ impl SessionsService {
 impl Sessions for SessionsService {
     async fn give(&self, request: Request<GiveRequest>) -> Result<Response<GiveResponse>, Status> {
         let caller = request.extensions().get::<Caller>();
-        let to = caller.ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
+        let to = caller
+            .ok_or_else(|| Status::unauthenticated("the RPC does not identify the calling node"))?;
         let to = to.run_id;
         Self::give(self, to, request.into_inner())
             .await

@@ -153,7 +153,9 @@ impl Config {
         match names.find(|name| enforce_localpart(name).is_err()) {
             Some(name) => Err(ConfigError::new(
                 "registration.reserved_names",
-                format!("contains \"{name}\", which is not a valid username (the part before the @)"),
+                format!(
+                    "contains \"{name}\", which is not a valid username (the part before the @)"
+                ),
             )),
             None => Ok(()),
         }

@@ -143,7 +143,9 @@ impl RoomStore {
             DataWritten::NoSuchAccount => {
                 Err(StoreError::Unavailable("the room was removed".to_owned()))
             }
-            DataWritten::Full => Err(StoreError::Unavailable("the room's storage is full".to_owned())),
+            DataWritten::Full => Err(StoreError::Unavailable(
+                "the room's storage is full".to_owned(),
+            )),
         }
     }
 }

@@ -253,7 +253,9 @@ impl Node {
                 refused = report.refused.len(),
                 "certificates reloaded"
             ),
-            Err(error) => tracing::error!(%error, "reload failed: the configuration reload task did not finish"),
+            Err(error) => {
+                tracing::error!(%error, "reload failed: the configuration reload task did not finish")
+            }
         }
     }
 }

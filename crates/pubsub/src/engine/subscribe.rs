@@ -106,7 +106,11 @@ impl Service<'_> {
         let form = Form::of_kind(FormType::Form, AUTHORIZATION)
             .with_title("Subscription request")
             .with_field(field("pubsub#node", "Node", name.to_owned()))
-            .with_field(field("pubsub#subscriber_jid", "Subscriber", jid.to_string()))
+            .with_field(field(
+                "pubsub#subscriber_jid",
+                "Subscriber",
+                jid.to_string(),
+            ))
             .with_field(allow);
         let message = Stanza::message(rookery_stanza::MessageType::Normal);
         let message = message.with_from(self.address.to_jid()).with_id(self.fresh);

@@ -34,8 +34,9 @@ pub(super) fn check(path: &str, text: &str) -> Vec<Finding> {
             ));
         }
         for word in WORKPLACE.into_iter().filter(|word| begins(line, word)) {
-            let message =
-                format!("{word:?} refers to the development environment, which readers cannot see; remove it");
+            let message = format!(
+                "{word:?} refers to the development environment, which readers cannot see; remove it"
+            );
             findings.push(Finding::line(path, index, message));
         }
     }
